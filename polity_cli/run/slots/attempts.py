@@ -10,11 +10,13 @@ _LATER_ATTEMPT = re.compile(r"(.+)\+try([2-9]|[1-9][0-9]+)")
 
 
 def attempt_slot(slot: str, attempt: int) -> str:
-    """The slot that the voters record for this attempt. The first attempt has the number 1."""
+    """Return the slot that the voters record for this attempt. The first attempt has the number 1."""
     return slot if attempt == 1 else f"{slot}+try{attempt}"
 
 
 def split_attempt(recorded: str) -> tuple[str, int]:
-    """The slot and the number of the attempt, for a slot as the voters record it."""
+    """Return the slot and the number of the attempt, for a slot as the voters record it."""
     found = _LATER_ATTEMPT.fullmatch(recorded)
-    return (found[1], int(found[2])) if found else (recorded, 1)
+    if found is None:
+        return recorded, 1
+    return found[1], int(found[2])

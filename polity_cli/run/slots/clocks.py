@@ -14,24 +14,18 @@ from polity_cli.wire.report import REPORT, NodeReport
 
 
 def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Unfit | None:
-    """The error for a slot whose time is far off by most of the voters' clocks that are known.
+    """Return the error for a slot whose time is far off by most of the voters' clocks that are known.
 
     If the clocks are a tie, the job may still take the slot that follows the `used` one. That costs one run
     at worst, while a leap may cost a year.
     """
-    voters = {it.node for it in session.electorate().voters}
-    earliest = time_of(job.plain_slot).timestamp() - MAY_TAKE_S
-    agreeing, behind = 0, list[float]()
-    with suppress(SerfError):
-        for _, answer in session.ask_agents(voters, REPORT, {"roles": []}, deadline):
-            if (clock_at := NodeReport.of(answer).clock_at) >= earliest:
-                agreeing += 1
-            elif clock_at:
-                behind.append(clock_at)
-            if 2 * max(agreeing, len(behind)) > len(voters):
-                break
+    voters = {voter.node for voter in session.electorate().voters}
+    earliest_at = time_of(job.plain_slot).timestamp() - MAY_TAKE_S
+    agreeing, behind = _ask_clocks(session, voters, earliest_at, deadline)
+    if not behind or len(behind) < agreeing:
+        return None
     is_tie = len(behind) == agreeing or len(behind) < min(2, len(voters))
-    if not behind or len(behind) < agreeing or (is_tie and _follows(job, used)):
+    if is_tie and _follows(job, used):
         return None
     return Unfit(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: by the voters' clocks it is only "
@@ -40,6 +34,28 @@ def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Un
     )
 
 
+def _ask_clocks(
+    session: Session, voters: set[str], earliest_at: float, deadline: Deadline
+) -> tuple[int, list[float]]:
+    """Return how many voters' clocks have reached `earliest_at`, and the times of those that have not.
+
+    This waits only until one side has a majority.
+    """
+    agreeing = 0
+    behind = []
+    with suppress(SerfError):
+        for _, answer in session.ask_agents(voters, REPORT, {"roles": []}, deadline):
+            clock_at = NodeReport.of(answer).clock_at
+            if clock_at >= earliest_at:
+                agreeing += 1
+            elif clock_at:
+                behind.append(clock_at)
+            if 2 * max(agreeing, len(behind)) > len(voters):
+                break
+    return agreeing, behind
+
+
 def _follows(job: Job, used: str) -> bool:
+    """Say whether the job's line has no time between the `used` slot and the job's slot."""
     before = time_of(job.plain_slot) - timedelta(minutes=1)
     return not is_after(slot_of(job.line, before.astimezone(cron_zone())), used)

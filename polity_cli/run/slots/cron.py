@@ -38,7 +38,7 @@ _HINT = "copy the five fields from the crontab and quote them: --slot '0 3 * * *
 
 
 def slot_of(line: str, now: datetime | None = None) -> str:
-    """The latest time of `line` that is not after `now`, such as `2026-11-24T03:00Z`. Raises BadInput.
+    """Return the latest time of `line` up to `now`, such as `2026-11-24T03:00Z`. Raises BadInput.
 
     `line` has the five fields of crontab(5), or is a nickname such as `@daily`. `now` has a time zone; by
     default it is the present time in the zone of cron.
@@ -47,7 +47,7 @@ def slot_of(line: str, now: datetime | None = None) -> str:
 
 
 def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str]:
-    """The latest slots of `line`, the newest first. Raises BadInput."""
+    """Return the latest slots of `line`, the newest first. Raises BadInput."""
     slots = [slot_of(line, now)]
     while len(slots) < count:
         before = time_of(slots[-1]) - _MINUTE
@@ -56,7 +56,7 @@ def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str
 
 
 def next_slot(line: str, now: datetime) -> str:
-    """The first time of `line` after `now`, which has the line's time zone. Raises BadInput."""
+    """Return the first time of `line` after `now`, which has the line's time zone. Raises BadInput."""
     return _nearest_slot(line, now, is_past=False)
 
 
@@ -92,9 +92,10 @@ def has_fixed_time(fields: str) -> bool:
 
 
 def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
-    """When cron fires for a local time, in UTC. A line with a fixed time fires exactly once (cron(8))."""
+    """Return when cron fires for a local time, in UTC. A fixed time fires exactly once (cron(8))."""
     while True:
-        first, second = (local.replace(fold=fold).astimezone(UTC) for fold in (0, 1))
+        first = local.replace(fold=0).astimezone(UTC)
+        second = local.replace(fold=1).astimezone(UTC)
         if first <= second:  # otherwise the clock skips this time (PEP 495)
             return [first] if is_fixed else [first, second]
         if not is_fixed:
@@ -103,7 +104,7 @@ def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
 
 
 def times_of(line: str) -> str:
-    """The times of `line` as a text that does not depend on how the line spells them. Raises BadInput."""
+    """Return the times of `line` as a text that does not depend on their spelling. Raises BadInput."""
     try:
         parsed = CronSim(schedule_of(line), datetime.now(UTC))
     except CronSimError:
@@ -114,7 +115,7 @@ def times_of(line: str) -> str:
 
 
 def warnings_about(line: str, now: datetime | None = None) -> list[str]:
-    """Where Debian's cron fires at other times than those of `line`, which must be valid."""
+    """Say where Debian's cron fires at other times than those of `line`, which must be valid."""
     found = []
     days = line.split()[-1]
     if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
@@ -122,61 +123,68 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
         found.append(
             f"Debian's cron never fires on the days of a range that ends in Sunday: write {fixed} for {days}"
         )
-    # Cronie and systemd's timers do fire in other zones. So warn only if this start fits the system's zone
-    # alone.
-    now = now or datetime.now(UTC)
-    if os.environ.get("CRON_TZ"):
-        by_system = time_of(slot_of(line, now.astimezone(_system_zone())))
-        if now - by_system < _JUST_NOW and by_system > time_of(slot_of(line, now.astimezone(cron_zone()))):
-            found.append(
-                f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
-                "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
-                "system's zone"
-            )
+    if os.environ.get("CRON_TZ") and _is_due_by_system_alone(line, now or datetime.now(UTC)):
+        found.append(
+            f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
+            "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
+            "system's zone"
+        )
     return found
 
 
+def _is_due_by_system_alone(line: str, now: datetime) -> bool:
+    """Say whether a start now fits only the system's zone. Cronie and timers do fire in other zones."""
+    by_system = time_of(slot_of(line, now.astimezone(_system_zone())))
+    if now - by_system >= _JUST_NOW:
+        return False
+    return by_system > time_of(slot_of(line, now.astimezone(cron_zone())))
+
+
 def time_of(slot: str) -> datetime:
-    """The time of a slot that `slot_of` has returned."""
+    """Return the time of a slot that `slot_of` has returned."""
     return datetime.strptime(slot, _SLOT).replace(tzinfo=UTC)
 
 
 def slot_at(time_s: int) -> str:
-    """The slot of a time, in seconds since 1970."""
+    """Return the slot of a time, in seconds since 1970."""
     return datetime.fromtimestamp(time_s, UTC).strftime(_SLOT)
 
 
 def cron_zone() -> tzinfo:
-    """The time zone of CRON_TZ, else of /etc/localtime, else UTC. Raises BadInput if CRON_TZ is unknown.
+    """Return the zone of CRON_TZ, else of /etc/localtime, else UTC. Raises BadInput for a wrong CRON_TZ.
 
     TZ does not count: in a crontab it only sets the zone of the job.
     """
     name = os.environ.get("CRON_TZ", "").removeprefix(":")
-    if name:
-        try:
-            if os.path.isabs(name):
-                return _zone_in(name)
-            return ZoneInfo(name)
-        except (ZoneInfoNotFoundError, OSError, ValueError):
-            raise BadInput(
-                f"the time zone CRON_TZ={name} is not known on this node",
-                hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
-            ) from None
-    return _system_zone()
+    if not name:
+        return _system_zone()
+    try:
+        return _zone_in(name) if os.path.isabs(name) else ZoneInfo(name)
+    except (ZoneInfoNotFoundError, OSError, ValueError):
+        raise BadInput(
+            f"the time zone CRON_TZ={name} is not known on this node",
+            hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
+        ) from None
 
 
 def zone_name() -> str:
-    """The name of cron's time zone, such as Europe/Berlin. Empty if it has none, as a copied file."""
+    """Return the name of cron's time zone, such as Europe/Berlin, or "" if it is a copied file."""
     name = os.environ.get("CRON_TZ", "").removeprefix(":") or _ZONE_FILE
     if os.path.isabs(name):
-        name = os.path.realpath(name).partition("/zoneinfo/")[2] if os.path.exists(name) else "UTC"
+        if not os.path.exists(name):
+            return "UTC"
+        name = os.path.realpath(name).partition("/zoneinfo/")[2]
     return "UTC" if name == "Etc/UTC" else name
 
 
 def zone_named(name: str) -> tzinfo | None:
-    """The zone of a `zone_name`, perhaps of another node. None if this node does not know that name."""
+    """Return the zone of a `zone_name`, perhaps of another node, or None if this node does not know it."""
+    if name == "UTC":
+        return UTC
+    if not name:
+        return _system_zone()
     try:
-        return UTC if name == "UTC" else ZoneInfo(name) if name else _system_zone()
+        return ZoneInfo(name)
     except (ZoneInfoNotFoundError, OSError, ValueError):
         return None
 
@@ -189,7 +197,7 @@ def _system_zone() -> tzinfo:
 
 
 def schedule_of(line: str) -> str:
-    """The five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
+    """Return the five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
     fields = _NICKNAMES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":
         raise BadInput("@reboot names no time, so it has no slots", hint=_HINT)

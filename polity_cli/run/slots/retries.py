@@ -78,7 +78,7 @@ _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 
 
 def has_failed(run: SlotRun) -> bool:
-    """Whether the log proves a failure that calls for another attempt."""
+    """Say whether the log proves a failure that calls for another attempt."""
     if run.fate is Fate.CUT_OFF:
         return ending_of(run.reason).calls_for_retry
     return bool(run.exit_code)
@@ -97,7 +97,7 @@ class Progress(NamedTuple):
 
 
 def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progress:
-    """The attempts in a log. If the role is at this slot, the first of them is the one that it has used."""
+    """Find a slot's attempts in a log. If the role is at this slot, the first is the one that it has used."""
     log = [entry for entry in log if entry.term <= tenure.term]
     by_attempt: dict[int, SlotRun] = {}
     for run in slot_runs(log, tenure):
@@ -106,16 +106,26 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progr
     current, made = split_attempt(tenure.slot)
     if current == slot:
         latest = by_attempt.get(made)
-        gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
-        if latest is None or any(term > (latest.term or 0) for term in gaps) or _lacks_end(latest, tenure):
+        if latest is None or _may_lack_end(latest, tenure, log):
             by_attempt[made] = SlotRun(slot, Fate.UNKNOWN, attempt=made)
         if tenure.exit_code == 0:  # only the log proves a failure
             by_attempt[made] = by_attempt[made].settled_by(tenure)
     return Progress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
 
 
-def _lacks_end(run: SlotRun, tenure: Tenure) -> bool:
-    return run.fate is Fate.RUNNING and run.term != tenure.term
+def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
+    """Say whether the log lacks a tenure between a run and the current `tenure`."""
+    if run.fate is Fate.RUNNING and run.term != tenure.term:
+        return True
+    gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
+    return any(term > (run.term or 0) for term in gaps)
+
+
+def _patience_s(job: Job, conflict: PolityError) -> float:
+    """Return how long a run that has not started waits for another node to use the slot."""
+    if job.wait or not isinstance(conflict, NotFit):
+        return 0.0
+    return MAY_TAKE_S if isinstance(conflict, Drained) else _OTHERS_START_S
 
 
 class Attempts:
@@ -142,7 +152,8 @@ class Attempts:
     @property
     def own_latest(self) -> Ended | None:
         """How the slot's latest known attempt ended, if this process made it."""
-        return self.own.get(max([0, *self.own, *(run.attempt for run in self.progress.runs)]))
+        attempts = [*self.own, *(run.attempt for run in self.progress.runs)]
+        return self.own.get(max(attempts, default=0))
 
     def make(self, execute: Callable[[Job], Ended]) -> Ended:
         """Have `execute` run attempts until this process has nothing more to do.
@@ -174,14 +185,12 @@ class Attempts:
         if job.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
-            others_s = MAY_TAKE_S if isinstance(error, Drained) else _OTHERS_START_S
-            patience_s = others_s if isinstance(error, NotFit) and not job.wait else 0.0
-            error = self._await_use(job, error, min(patience_s, self._left_s()))
+            error = self._await_use(job, error, min(_patience_s(job, error), self._left_s()))
         if error.is_news or isinstance(error, SlotPaused) or not job.retries:
             raise error
 
     def _await_use(self, job: Job, why: PolityError, patience_s: float) -> SlotTaken:
-        """The refusal of a slot that is used in time, or else the news that the slot has not started."""
+        """Wait for another node to use the slot. Returns that refusal, or the news that none has started."""
         until_s = monotonic() + patience_s
         if patience_s > 0:
             self._frontend.report(f"{why}; waiting {patience_s:.0f} s for another node to start")
@@ -199,7 +208,7 @@ class Attempts:
                 self._sleep(min(until_s - monotonic(), _OTHERS_START_S / 4))
 
     def _for_rerun(self) -> Job:
-        """The job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
+        """Return the job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
         job = self._job
         with suppress(NotFounded), self._following(), self._session() as session:
             self._look(session)
@@ -217,14 +226,16 @@ class Attempts:
 
     def _await_next(self) -> Job:
         """Wait until this node should make an attempt. Raises PolityError if there will be none."""
-        failures, has_news = 0, True
+        failures = 0
+        has_news = True
         with self._following():
             while True:
                 try:
                     with self._session() as session:
                         if has_news or not self._seems_running(session):
                             self._look(session)
-                        failures, pause_s = 0, self._pause_s(session)
+                        pause_s = self._pause_s(session)
+                        failures = 0
                 except _PASSING:
                     if self._left_s() <= 0:
                         raise
@@ -232,17 +243,22 @@ class Attempts:
                     pause_s = backoff_s(failures, _LOOK_S, _ASK_S)
                 if pause_s <= 0:
                     return self._next_job()
-                has_news = self._sleep(min(pause_s, _ASK_S, self._left_s())) or self._left_s() <= 0
+                has_news = self._sleep(min(pause_s, _ASK_S, self._left_s()))
+                if self._left_s() <= 0:
+                    has_news = True  # the last word needs a quorum's answer
 
     def _next_job(self) -> Job:
-        """It waits like a run with --wait, through outages and for a role that others hold."""
-        job, runs = self._job, self.progress.runs
+        """Return the job for the next attempt, which waits through outages and for a role that is held."""
+        job = self._job
+        runs = self.progress.runs
         slot = attempt_slot(job.slot, runs[0].attempt + 1 if runs else 1)
         return job._replace(slot=slot, wait=True, wait_for_s=min(job.wait_for_s, self._left_s()))
 
     def _pause_s(self, session: Session) -> float:
-        """How long to sleep, or 0 if the next attempt is due. Raises SlotTaken if there will be none."""
-        job, (tenure, runs), left_s = self._job, self.progress, self._left_s()
+        """Return how long to sleep, or 0 if the next attempt is due. Raises SlotTaken if none will come."""
+        job = self._job
+        tenure, runs = self.progress
+        left_s = self._left_s()
         if not tenure.has_had(job.slot):
             return 0.0  # the winner could not start its command, and has freed the slot
         if not runs:
@@ -250,66 +266,86 @@ class Attempts:
         latest = runs[0]
         if latest.exit_code == 0:
             raise SlotTaken(described(job.role, latest))
-        if latest.fate is Fate.RUNNING:
-            if left_s <= 0:
-                raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
-            return max(_LOOK_S, job.bounds.lease_s / 4)
+        if latest.fate is not Fate.RUNNING:
+            return self._pause_after(latest, left_s, has_agent=session.has_agent)
+        if left_s <= 0:
+            raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
+        return max(_LOOK_S, job.bounds.lease_s / 4)
+
+    def _pause_after(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
+        """Like `_pause_s`, after an attempt that has ended without a success."""
+        job = self._job
         is_new = latest.attempt not in self._ended_s
-        ended_s = monotonic() - self._ended_s.setdefault(latest.attempt, monotonic())
+        if is_new:
+            self._ended_s[latest.attempt] = monotonic()
+        ended_ago_s = monotonic() - self._ended_s[latest.attempt]
         if not has_failed(latest):
-            if not latest.reason and ended_s < QUERY_TIMEOUT_S and left_s > 0:
+            if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _LOOK_S  # a voter that has the reason may answer the next time
-            raise self._last_word(
-                latest, "it is not retried, because it is not certain that it failed", is_told=False
-            )
+            why = "it is not retried, because it is not certain that it failed"
+            raise self._last_word(latest, why, is_told=False)
         if latest.attempt > job.retries:
             raise self._last_word(latest, "", is_told=True)
         if why := self._why_over():
             raise self._last_word(latest, why, is_told=True)
-        if left_s <= max(0.0, job.retry_delay_s - ended_s):
+        if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
             # The node of the failure sees that at once too. Later, that node may be gone.
             raise self._last_word(latest, "it is too late for another attempt", is_told=is_new)
         if is_new:
             self._frontend.report(
                 f"{described(job.role, latest)}; the next follows in {job.retry_delay_s:g} s"
             )
-        handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if session.has_agent else _HOOKS_HANDICAP_S)
-        return max(0.0, job.retry_delay_s + handicap_s - ended_s)
+        handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if has_agent else _HOOKS_HANDICAP_S)
+        return max(0.0, job.retry_delay_s + handicap_s - ended_ago_s)
 
     def _last_word(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
-        """The error after the last attempt. If `is_told`, the node that knows best reports it alone."""
+        """Return the error after the last attempt. If `is_told`, only the node that knows best reports it."""
+        text = described(self._job.role, latest)
+        if why:
+            text += f"; {why}"
         is_own = latest.attempt in self.own or latest.attempt == self._recalled
         has_witness = latest.fate is Fate.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
-        return SlotTaken(
-            f"{described(self._job.role, latest)}{why and f'; {why}'}",
-            is_news=is_own or not (is_told and has_witness),
-            hint=self._hint(),
-        )
+        is_told_elsewhere = is_told and has_witness and not is_own
+        return SlotTaken(text, is_news=not is_told_elsewhere, hint=self._hint())
 
     def _look(self, session: Session) -> None:
         """Ask a quorum, and end the tenure of an attempt whose lease is over. Raises PolityError."""
-        role, slot, deadline = self._role, self._job.slot, Deadline(self._job.timeout_s)
-        tenure = session.tenure_of(role, deadline=deadline)
-        runs = self.progress.runs
-        if not tenure.has_had(slot):
+        deadline = Deadline(self._job.timeout_s)
+        tenure = session.tenure_of(self._role, deadline=deadline)
+        if not tenure.has_had(self._job.slot):
             self.progress = Progress(tenure)
-        elif tenure != self.progress.tenure or not (
-            runs and (runs[0].fate is Fate.RUNNING or has_failed(runs[0]))
-        ):
-            count = split_attempt(tenure.slot)[1]
-            log = read_log(
-                session, role, tenure, count, deadline=deadline, counts=lambda it: not is_after(it.slot, slot)
-            )
-            self.progress = progress_of(slot, tenure, log)
-        self._asked_s, runs = monotonic(), self.progress.runs
-        if self._job.takes_over and judged_by_lease(session, role, tenure, runs, deadline=deadline) != [
-            *runs
-        ]:
+        elif not self._knows_all_about(tenure):
+            self.progress = self._read_progress(session, tenure, deadline)
+        self._asked_s = monotonic()
+        if not self._job.takes_over:
+            return
+        runs = list(self.progress.runs)
+        is_lease_over = judged_by_lease(session, self._role, tenure, runs, deadline=deadline) != runs
+        if is_lease_over:
             self._recall(session, tenure, runs[0].attempt)
             self._look(session)
 
+    def _knows_all_about(self, tenure: Tenure) -> bool:
+        """Say whether another read of the log could add nothing to `progress`."""
+        known, runs = self.progress
+        if tenure != known or not runs:
+            return False
+        return runs[0].fate is Fate.RUNNING or has_failed(runs[0])
+
+    def _read_progress(self, session: Session, tenure: Tenure, deadline: Deadline) -> Progress:
+        slot = self._job.slot
+
+        def counts(run: SlotRun) -> bool:
+            return not is_after(run.slot, slot)
+
+        _, made = split_attempt(tenure.slot)
+        log = read_log(session, self._role, tenure, made, deadline=deadline, counts=counts)
+        return progress_of(slot, tenure, log)
+
     def _recall(self, session: Session, tenure: Tenure, attempt: int) -> None:
-        before, self._recalled = self._recalled, attempt
+        """Take the role from an attempt whose lease is over. Raises PolityError."""
+        before = self._recalled
+        self._recalled = attempt  # first, because a recall that raises may have taken effect
         outcome = session.recall(
             self._role,
             holder=tenure.holder,
@@ -322,7 +358,7 @@ class Attempts:
         check_given_back(session, self._role, outcome)
 
     def _seems_running(self, session: Session) -> bool:
-        """Whether this node's voter shows that the latest attempt goes on, which costs the others nothing."""
+        """Say whether this node's voter shows the latest attempt going on, which costs the others nothing."""
         tenure, runs = self.progress
         if not runs or runs[0].fate is not Fate.RUNNING or monotonic() >= self._asked_s + _ASK_S:
             return False
@@ -331,6 +367,7 @@ class Attempts:
 
     @contextmanager
     def _session(self) -> Iterator[Session]:
+        """Borrow a session, and begin to follow the role. Use this within `_following`."""
         job = self._job
         with (
             self._frontend.session(self._client, job.timeout_s) as session,
@@ -344,6 +381,7 @@ class Attempts:
 
     @contextmanager
     def _following(self) -> Iterator[None]:
+        """Stop following the role at the end of the block."""
         try:
             yield
         finally:
@@ -352,18 +390,20 @@ class Attempts:
                 self._follower = None
 
     def _sleep(self, timeout_s: float) -> bool:
-        """Returns whether the role may have changed. Raises PolityError if the run is stopped."""
+        """Sleep, and return whether the role may have changed. Raises PolityError if the run is stopped."""
         stop = self._frontend.stop
         if self._follower is None:
             has_news = not stop.wait(timeout_s)
-        elif has_news := bool(self._follower.wait(timeout_s)):
-            stop.wait(_VOTE_S)
+        else:
+            has_news = bool(self._follower.wait(timeout_s))
+            if has_news:
+                stop.wait(_VOTE_S)
         if stop.is_set():
             raise not_started()
         return has_news
 
     def _left_s(self) -> float:
-        """How long from now an attempt may still start: until the next slot, and by --start-within."""
+        """Return how long from now an attempt may still start: until the next slot, and by --start-within."""
         job = self._job
         if not job.line:
             return inf
@@ -371,7 +411,7 @@ class Attempts:
         return min(-age_s(following), job.start_within_s - age_s(job.slot))
 
     def _why_over(self) -> str:
-        """Why the slot can have no further attempt, by the register; "" if it can."""
+        """Say why the slot can have no further attempt, by the register; "" if it can."""
         current = split_attempt(self.progress.tenure.slot)[0]
         return "" if current == self._job.slot else f"{self._job.role} has gone on to the slot {current}"
 

@@ -32,11 +32,11 @@ from polity_cli.system.clock import Deadline, utc
 SHARED_ROLE_HINT = (
     "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait"
 )
-_LEASE_OF = "the lease of "
 _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
 _SHORT_LOG = 64
 _LONG_H = 2
+"""A start this many hours after its slot is probably at a time that --slot does not name."""
 _STARTS_S = 60
 """cron starts a line within its minute, so a pause that begins later has not skipped the slot."""
 MAY_TAKE_S = 300
@@ -91,23 +91,29 @@ class SlotRun(NamedTuple):
     @property
     def how_it_ended(self) -> str:
         """The fate as the end of a sentence."""
-        took = ""
-        if self.begun_at is not None and self.ended_at is not None:
-            # A take-over may come a day after the node died.
-            at_most = "at most " if self.reason.startswith(_LEASE_OF) else ""
-            took = f" after {at_most}{max(0, self.ended_at - self.begun_at)} s"
+        why = f": {self.reason}" if self.reason else ""
         match self.fate:
             case Fate.RUNNING:
                 return "is running"
             case Fate.ENDED:
-                return f"ended with {self.exit_code}{took}"
+                return f"ended with {self.exit_code}{self._duration}"
             case Fate.CUT_OFF:
-                return f"was cut off{took}{self.reason and f': {self.reason}'}"
+                return f"was cut off{self._duration}{why}"
             case Fate.PAUSED:
-                return f"was paused{self.reason and f': {self.reason}'}"
+                return f"was paused{why}"
             case Fate.UNKNOWN:
                 return "was used; the voters no longer know how it ended"
-        return f"was missed{self.reason and f': {self.reason}'}"
+            case Fate.MISSED:
+                return f"was missed{why}"
+
+    @property
+    def _duration(self) -> str:
+        if self.begun_at is None or self.ended_at is None:
+            return ""
+        seconds = max(0, self.ended_at - self.begun_at)
+        if ending_of(self.reason).cause is Cause.LEASE_OVER:  # a take-over may come a day after the node died
+            return f" after at most {seconds} s"
+        return f" after {seconds} s"
 
     @property
     def is_in_doubt(self) -> bool:
@@ -115,26 +121,28 @@ class SlotRun(NamedTuple):
         return self.fate is Fate.UNKNOWN or (self.fate is Fate.CUT_OFF and not self.reason)
 
     def settled_by(self, current: Tenure) -> "SlotRun":
-        """This run with the exit code that the register has for it, if the log leaves its end in doubt."""
-        is_known = self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None
-        return self._replace(fate=Fate.ENDED, exit_code=current.exit_code) if is_known else self
+        """Return this run with the register's exit code for it, if the log leaves its end in doubt."""
+        if self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None:
+            return self._replace(fate=Fate.ENDED, exit_code=current.exit_code)
+        return self
 
     @property
     def is_good(self) -> bool:
         return self.fate in (Fate.RUNNING, Fate.PAUSED, Fate.UNKNOWN) or self.exit_code == 0
 
     def ended(self, reason: str, at: int) -> "SlotRun":
-        """This run, after its tenure has ended for this reason."""
-        if (ending := ending_of(reason)).is_complete:
+        """Return this run as it is after its tenure has ended for this reason."""
+        ending = ending_of(reason)
+        if ending.is_complete:
             return self._replace(fate=Fate.ENDED, exit_code=ending.code, ended_at=at)
         return self._replace(fate=Fate.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
     def is_of_another(self, line: str) -> bool:
-        """Whether the slot is known to have been used for a cron line with other times."""
+        """Say whether the slot is known to have been used for a cron line with other times."""
         return self.user is not None and bool(self.user.line) and not self.user.has_times_of(line)
 
     def data(self) -> dict[str, object]:
-        """For JSON."""
+        """Return the run for JSON."""
         return {
             "slot": self.slot,
             "attempt": self.attempt,
@@ -178,7 +186,7 @@ def read_log(
     deadline: Deadline,
     counts: Callable[[SlotRun], bool] = lambda run: True,
 ) -> list[HistoryEntry]:
-    """The log from `current` back to the latest `count` slots, however many other tenures lie between."""
+    """Read the log from `current` back to the latest `count` slots, however many tenures lie between."""
     limit = _TENURES_PER_SLOT * count
     while True:
         log = session.tenures(role, current=current, limit=limit, deadline=deadline)
@@ -191,7 +199,7 @@ def read_log(
 def judged_by_lease(
     session: Session, role: str, current: Tenure, runs: Sequence[SlotRun], *, deadline: Deadline
 ) -> list[SlotRun]:
-    """These runs, with the command of the `current` tenure cut off if its lease is over. Raises NoQuorum."""
+    """Return these runs, with that of the `current` tenure cut off if its lease is over. Raises NoQuorum."""
     if not runs or runs[0].fate is not Fate.RUNNING or runs[0].term != current.term:
         return list(runs)
     if own_voter.running_lease(session, role):
@@ -203,36 +211,42 @@ def judged_by_lease(
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:
         return list(runs)  # the command may have ended well since the log was read
-    return [runs[0]._replace(fate=Fate.CUT_OFF, reason=f"{_LEASE_OF}{current.holder} is over"), *runs[1:]]
+    cut_off = runs[0]._replace(fate=Fate.CUT_OFF, reason=f"the lease of {current.holder} is over")
+    return [cut_off, *runs[1:]]
 
 
 def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) -> list[SlotRun]:
-    """The commands that these tenures started for slots. Tenures and commands are listed newest first.
+    """Return the commands that these tenures started for slots. Both are listed newest first.
 
     The `current` tenure knows the latest slot even if the log does not reach back to it.
     """
     runs = []
     for index, entry in enumerate(entries):
-        if not entry.slot:
-            continue
-        user, (slot, attempt) = split_note(entry.reason)[1], split_attempt(entry.slot)
-        run = SlotRun(slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
-        if index:
-            after = entries[index - 1]
-            if after.term > entry.term + 1 + after.skips_a_term:
-                run = run._replace(fate=Fate.UNKNOWN)
-            elif ending_of(after.reason).cause is Cause.NOT_STARTED:
-                continue
-            else:
-                run = run.ended(after.reason, after.at)
-        runs.append(run)
+        successor = entries[index - 1] if index else None
+        if entry.slot and (run := _run_of(entry, successor)):
+            runs.append(run)
     if current is not None and is_after(current.slot, runs[0].recorded if runs else NO_SLOT):
         runs.insert(0, _unlogged(current))
     return runs
 
 
+def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | None:
+    """Return the run of a tenure that has used a slot, or None if its command was not started."""
+    slot, attempt = split_attempt(entry.slot)
+    _, user = split_note(entry.reason)
+    run = SlotRun(slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
+    if successor is None:
+        return run
+    next_term = entry.term + (2 if successor.skips_a_term else 1)
+    if successor.term > next_term:  # the log has a gap
+        return run._replace(fate=Fate.UNKNOWN)
+    if ending_of(successor.reason).cause is Cause.NOT_STARTED:
+        return None
+    return run.ended(successor.reason, successor.at)
+
+
 def _unlogged(current: Tenure) -> SlotRun:
-    """The latest slot of a role whose log lacks that slot. A cron time stands in for the start."""
+    """Return the run of a role's latest slot, which its log lacks. A cron time stands in for the start."""
     slot, attempt = split_attempt(current.slot)
     run = SlotRun(slot, Fate.UNKNOWN, begun_at=slot_time(slot), attempt=attempt)
     if current.is_vacant or current.slot == current.after_slot:
@@ -241,14 +255,14 @@ def _unlogged(current: Tenure) -> SlotRun:
 
 
 def slot_time(slot: str) -> int | None:
-    """The time of a cron line's slot, in seconds since 1970; None for other slots."""
+    """Return the time of a cron line's slot, in seconds since 1970; None for other slots."""
     with suppress(ValueError):
         return int(time_of(slot).timestamp())
     return None
 
 
 def age_s(slot: str) -> float:
-    """How long ago the time of a cron line's slot was, by this node's clock."""
+    """Return how long ago the time of a cron line's slot was, by this node's clock."""
     return time() - time_of(slot).timestamp()
 
 
@@ -266,17 +280,23 @@ def too_old(job: Job) -> SlotTaken:
 
 
 def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
-    """Why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
-    run = next((run for run in runs if run.slot == slot), None)
+    """Say why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
+    run = _latest_for(runs, slot)
     if run is not None:
         return f"its command {run.how_it_ended}" if run.fate is Fate.CUT_OFF else ""
     reaches_back = bool(runs) and is_after(slot, runs[-1].slot)
     later = [run.slot for run in runs if is_after(run.slot, slot)]
-    return f"the command for {later[-1]} began first" if reaches_back and later else ""
+    if reaches_back and later:
+        return f"the command for {later[-1]} began first"
+    return ""
+
+
+def _latest_for(runs: Sequence[SlotRun], slot: str) -> SlotRun | None:
+    return next((run for run in runs if run.slot == slot), None)
 
 
 def known_as_done(session: Session, job: Job) -> SlotTaken | None:
-    """The error for a slot whose command has ended, if this node's own ledger proves that; otherwise None.
+    """Return the error for a slot whose command has ended, if this node's own ledger proves that.
 
     Every later tenure keeps the slot of a chosen vacancy, so no quorum is needed. A tenure with a holder may
     still free its slot.
@@ -287,7 +307,9 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     if not vacancy.is_vacant or vacancy.slot != job.slot:
         return None
     runs = _known_runs(session, job, vacancy)
-    return (_error_of(runs, job, session.node) or slot_taken(job.role, vacancy)) if runs else None
+    if not runs:
+        return None
+    return _error_of(runs, job, session.node) or slot_taken(job.role, vacancy)
 
 
 def refusal(session: Session, job: Job) -> SlotTaken | None:
@@ -299,7 +321,7 @@ def refusal(session: Session, job: Job) -> SlotTaken | None:
 
 
 def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
-    """The error for a used slot in which the job's command did not run, or may not have; otherwise None.
+    """Return the error for a used slot in which the job's command did not run, or may not have.
 
     `current` is the role's tenure, if a quorum has just named it.
     """
@@ -314,9 +336,10 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
         if current is None:
             runs = read_runs(session, job.role, 1, deadline=deadline, counts=counts)
         else:
-            runs = _known_runs(session, job, current) or slot_runs(
-                read_log(session, job.role, current, 1, deadline=deadline, counts=counts), current
-            )
+            runs = _known_runs(session, job, current)
+            if not runs:
+                log = read_log(session, job.role, current, 1, deadline=deadline, counts=counts)
+                runs = slot_runs(log, current)
             runs = judged_by_lease(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         runs = [] if current is None else slot_runs([], current)
@@ -324,64 +347,85 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
 
 
 def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
-    """The run of the job's slot, if this node's ledger knows all about it up to the `current` tenure."""
-    with suppress(NoQuorum, NotFounded):
-        if has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
-            log = merged([own_voter.history(session, job.role, -1)])[:2]
-            if log and log[0].term == current.term and current.slot == job.slot:
-                fate = Fate.ENDED if current.is_vacant else Fate.RUNNING
-                return [
-                    run for run in slot_runs(log) if run.user and (run.slot, run.fate) == (job.slot, fate)
-                ]
-    return []
+    """Return the run of the job's slot, if this node's ledger knows all about it up to `current`."""
+    try:
+        if not has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
+            return []
+        log = merged([own_voter.history(session, job.role, -1)])[:2]
+    except (NoQuorum, NotFounded):
+        return []
+    if not log or log[0].term != current.term or current.slot != job.slot:
+        return []
+    fate = Fate.ENDED if current.is_vacant else Fate.RUNNING
+    return [run for run in slot_runs(log) if run.user and run.slot == job.slot and run.fate is fate]
 
 
 def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
-    role, slot = job.role, job.slot
-    if not runs or is_after(slot, runs[0].slot):
+    """Return the news for a job whose slot is used, or None if its command has simply run on another node."""
+    if not runs or is_after(job.slot, runs[0].slot):
         return None
-    run = next((run for run in runs if run.slot == slot), None)
+    run = _latest_for(runs, job.slot)
+    if run is None:
+        return _lost(runs, job) or _overtaken(runs, job) or _long_past(job)
     # With retries, an attempt that was cut off is not the last word.
-    why = "" if run is not None and job.retries else why_lost(runs, slot)
-    if run is not None and not why and _is_another_job(run, job, node):
-        return SlotTaken(
-            f"nothing was started: the slot {slot} of {role} was used on {run.node} for another command"
-            + (f", by {run.user}" if run.user and run.user.line else ""),
-            is_news=True,
-            hint=SHARED_ROLE_HINT,
-        )
-    if why:
-        dashes = "" if role.startswith("-") else " --"  # such a name brings its own
-        return SlotTaken(
-            f"the slot {slot} of {role} is lost: {why}",
-            is_news=True,
-            hint=f"to run it all the same: `polity run {shell_word(role) + dashes} ...`"
-            if runs[0].slot != slot
-            else "to run it again, type the line once by hand, with --rerun",
-        )
-    if run is None and job.is_cron_slot:
-        return SlotTaken(
-            f"nothing was started for the slot {slot} of {role}: the later slot {runs[0].slot} is used, and "
-            "the voters know of no command for this one",
-            is_news=True,
-            hint="if the line is new, its next time will run. Else compare the clocks and time zones of the "
-            "nodes",
-        )
+    if not job.retries and (lost := _lost(runs, job)):
+        return lost
+    if _is_another_job(run, job, node):
+        return _used_by_another(run, job)
+    may_be_retried = job.retries and run.exit_code != 0
     # A node that starts late on purpose finds that another node has run the command. A node that finds its
     # own command of hours ago is started at times that --slot does not name.
-    hours = (time() - (slot_time(slot) or time())) / 3600
-    may_follow = job.retries and run is not None and run.exit_code != 0
-    if hours >= _LONG_H and (run is None or run.node == node) and not may_follow:
-        return SlotTaken(
-            f"nothing was started for {role}: the latest time of its cron line was {hours:.0f} h ago",
-            is_news=True,
-            hint=f"{slot} is done. If the job is due now, --slot and cron differ in times or time zone",
-        )
+    if run.node == node and not may_be_retried:
+        return _long_past(job)
     return None
 
 
+def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
+    why = why_lost(runs, job.slot)
+    if not why:
+        return None
+    hint = "to run it again, type the line once by hand, with --rerun"
+    if runs[0].slot != job.slot:
+        dashes = "" if job.role.startswith("-") else " --"  # such a name brings its own
+        hint = f"to run it all the same: `polity run {shell_word(job.role) + dashes} ...`"
+    return SlotTaken(f"the slot {job.slot} of {job.role} is lost: {why}", is_news=True, hint=hint)
+
+
+def _overtaken(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
+    if not job.is_cron_slot:
+        return None
+    return SlotTaken(
+        f"nothing was started for the slot {job.slot} of {job.role}: the later slot {runs[0].slot} is used, "
+        "and the voters know of no command for this one",
+        is_news=True,
+        hint="if the line is new, its next time will run. Else compare the clocks and time zones of the "
+        "nodes",
+    )
+
+
+def _used_by_another(run: SlotRun, job: Job) -> SlotTaken:
+    text = (
+        f"nothing was started: the slot {job.slot} of {job.role} was used on {run.node} for another command"
+    )
+    if run.user and run.user.line:
+        text += f", by {run.user}"
+    return SlotTaken(text, is_news=True, hint=SHARED_ROLE_HINT)
+
+
+def _long_past(job: Job) -> SlotTaken | None:
+    slot_at = slot_time(job.slot)
+    hours = (time() - slot_at) / 3600 if slot_at else 0
+    if hours < _LONG_H:
+        return None
+    return SlotTaken(
+        f"nothing was started for {job.role}: the latest time of its cron line was {hours:.0f} h ago",
+        is_news=True,
+        hint=f"{job.slot} is done. If the job is due now, --slot and cron differ in times or time zone",
+    )
+
+
 def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
-    """Whether another job has used the slot.
+    """Say whether another job has used the slot.
 
     The same line may give each node another command, as with `$(hostname)`. So where the times are the same,
     only the node that ran the command can tell. With the same crontab on all nodes, that node has both lines.
@@ -392,7 +436,7 @@ def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
 
 
 def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:
-    """The latest slots of a cron line for which a command must have started by now. Raises BadInput."""
+    """Return the latest slots of a cron line whose commands must have started by now. Raises BadInput."""
     now_s = time() if now_s is None else now_s
     before_s = now_s - MAY_TAKE_S
     # A line has at most one slot a minute.
@@ -401,7 +445,7 @@ def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:
 
 
 def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = None) -> list[SlotRun]:
-    """These runs, plus a missed run for each `due` slot that has no run, newest first.
+    """Return these runs, plus a missed run for each `due` slot that has no run, newest first.
 
     Slots before the oldest run are left out, because the voters may have forgotten their commands. With
     the cron `line` of the due slots, so are the runs of other lines, whose success must not hide a failure.
@@ -419,18 +463,21 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
 
 
 def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
-    """The pause in a log, newest first, that kept the command of a cron line's slot from starting."""
-    at_s = time_of(slot).timestamp()
-    ends_s = [inf, *(entry.at for entry in log)]
-    pauses = (it for it, end_s in zip(log, ends_s, strict=False) if it.holder == PAUSED and at_s <= end_s)
-    return next((pause for pause in pauses if pause.at < at_s + _STARTS_S), None)
+    """Return the pause in a log, newest first, that kept the command of a cron line's slot from starting."""
+    slot_at = time_of(slot).timestamp()
+    ended_at = inf
+    for entry in log:
+        if entry.holder == PAUSED and entry.at < slot_at + _STARTS_S and slot_at <= ended_at:
+            return entry
+        ended_at = entry.at
+    return None
 
 
 def with_pauses(runs: Sequence[SlotRun], log: Sequence[HistoryEntry]) -> list[SlotRun]:
-    """These runs, in which a slot that was missed during a pause counts as paused."""
-    return [
-        run._replace(fate=Fate.PAUSED, reason=pause.reason)
-        if run.fate is Fate.MISSED and not run.reason and (pause := pause_of(run.slot, log))
-        else run
-        for run in runs
-    ]
+    """Return these runs, in which a slot that was missed during a pause counts as paused."""
+    found = []
+    for run in runs:
+        is_unexplained = run.fate is Fate.MISSED and not run.reason
+        pause = pause_of(run.slot, log) if is_unexplained else None
+        found.append(run if pause is None else run._replace(fate=Fate.PAUSED, reason=pause.reason))
+    return found

@@ -27,12 +27,13 @@ class SlotLock:
         self._fd = self._open()
 
     def other(self) -> str:
-        """The slot of another run that waits for the same or a later time; "" if this run may wait.
+        """Return the slot of another run that waits for the same or a later time; "" if this run may wait.
 
         Raises OSError.
         """
         if not os.fstat(self._fd).st_nlink:
-            removed, self._fd = self._fd, self._open()
+            removed = self._fd  # by the last run that has waited
+            self._fd = self._open()
             os.close(removed)
         if (minute := locked_byte(self._fd, self._minute)) is not None:
             return slot_at(60 * max(minute, self._minute))
@@ -51,7 +52,7 @@ class SlotLock:
 
 
 def slot_lock_of(settings: Settings, role: str, slot: str) -> SlotLock:
-    """The lock of a run on this node. Raises OSError.
+    """Open the lock of a run on this node. Raises OSError.
 
     The file is named after the Serf agent's address, because the node's name is unknown while Serf is down.
     """

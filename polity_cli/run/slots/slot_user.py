@@ -26,7 +26,7 @@ class SlotUser(NamedTuple):
     command: str
 
     def has_times_of(self, line: str) -> bool:
-        """Whether the two lines name the same times, however they are spelt."""
+        """Say whether the two lines name the same times, however they are spelt."""
         return _digest_of(self.line) == _digest_of(line)
 
     def __str__(self) -> str:
@@ -35,27 +35,32 @@ class SlotUser(NamedTuple):
 
 
 def user_of(job: Job) -> SlotUser:
+    """Return the job as its note names it."""
     line = " ".join(job.line.split())
     command = hashlib.sha256(b"\0".join(map(os.fsencode, job.argv))).hexdigest()[:4]
     return SlotUser(line if len(line) <= _LONGEST_LINE else _digest_of(line), command)
 
 
 def noted(job: Job, reason: str) -> str:
-    """The reason for a tenure of this job: with a slot, `reason` and the note."""
+    """Return the reason for a tenure of this job: with a slot, `reason` and the note."""
     if not job.slot:
         return reason
-    line, command = user_of(job)
-    note = f" [{line and f'cron {line}; '}command {command}]"
-    text, room = usable_reason(reason).encode(), MAX_REASON_BYTES - len(note.encode())
+    user = user_of(job)
+    cron = f"cron {user.line}; " if user.line else ""
+    note = f" [{cron}command {user.command}]"
+    room = MAX_REASON_BYTES - len(note.encode())
+    text = usable_reason(reason).encode()
     if len(text) > room:
         text = text[: room - 3] + b"..."
     return (text.decode(errors="ignore") + note).lstrip()
 
 
 def split_note(reason: str) -> tuple[str, SlotUser | None]:
-    """A reason of the log without its note, and the job that the note names."""
+    """Return a reason of the log without its note, and the job that the note names."""
     note = _NOTE.search(reason)
-    return (reason, None) if note is None else (reason[: note.start()], SlotUser(note[1] or "", note[2]))
+    if note is None:
+        return reason, None
+    return reason[: note.start()], SlotUser(note[1] or "", note[2])
 
 
 def _digest_of(line: str) -> str:
