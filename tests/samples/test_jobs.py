@@ -92,7 +92,7 @@ def test_a_job_from_add_to_remove(site: Site) -> None:
 def test_a_line_of_a_crontab(site: Site) -> None:
     db1, _, db3 = site.hosts
     db1.do("echo PROXY=on >>/etc/environment; echo 'nobody - nofile 99' >>/etc/security/limits.conf")
-    pasted = f"polity job add dump {NEVER} -- du -s /etc | gzip >/tmp/dump.gz 2>&1"
+    pasted = f"polity job add dump {NEVER} -- du -s /etc 2>&1 | gzip >/tmp/dump.gz"
     shown = db1.do(f"script -qec {shlex.quote(pasted)} /dev/null")
     assert "--time-zone UTC -- du -s /etc\nwarning: your shell" in shown
 
