@@ -68,7 +68,7 @@ def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
     if not job.with_service:  # otherwise the files may come with the service's disk
         yield from _missing_files(job, units)
     if zone_named(job.schedule.zone) is None:
-        yield "its time zone is not known there", f"install tzdata, with {job.schedule.zone}"
+        yield "its time zone is unknown", f"install tzdata, with {job.schedule.zone}"
     try:
         program.account_of(job.user)
     except BadInput:
