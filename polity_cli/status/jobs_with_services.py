@@ -6,6 +6,7 @@ from typing import NamedTuple
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.uses import Kind
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, RoleFacts
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
@@ -54,11 +55,13 @@ def judge_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iter
     if not nodes and not facts.may_be_elsewhere:
         text = f"{role} cannot run, because no node runs {service} or stands by for it"
         hint = f"start {service} again, or repeat `polity job add` with another --with"
-        yield Problem(Level.WARNING, "apart", role, text, hint)
+        yield Problem(Level.WARNING, ProblemKind.APART, role, text, hint)
     with_job = {found.node for found in facts.reported if found.work.origin == Origin.TIMER}
     for node in sorted(nodes - with_job):
         text = f"{node} does not have the job {role}, so it is missed whenever {service} is up there"
-        yield Problem(Level.WARNING, "apart", role, text, f"run the same `polity job add` on {node}", node)
+        yield Problem(
+            Level.WARNING, ProblemKind.APART, role, text, f"run the same `polity job add` on {node}", node
+        )
 
 
 def _service_of(facts: RoleFacts) -> str:

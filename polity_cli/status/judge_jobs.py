@@ -12,12 +12,13 @@ from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
 from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.schedules import Schedule, judge_schedules, judge_zones, schedules_of
-from polity_cli.status.work import Level, Problem, Reported, RoleFacts, ScheduledJob
+from polity_cli.status.work import JobState, Level, Problem, Reported, RoleFacts, ScheduledJob
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport, Origin
 
-_FAILURES = "failed", "cut_off"
+_FAILURES = JobState.FAILED, JobState.CUT_OFF
 
 
 def judge_job(
@@ -39,22 +40,23 @@ def judge_job(
 
 def _verdict(
     facts: RoleFacts, schedules: Sequence[Schedule], late: Problem | None
-) -> tuple[str, list[Problem]]:
+) -> tuple[JobState, list[Problem]]:
     """Return the job's state, and the problems that explain it."""
     seat = facts.seats[0]
     failed = list(_failed(facts))
     if seat.tenure.is_paused:  # the pause itself may have cut the command off
-        return "paused", [problem for problem in failed if problem.kind == "failed"]
+        return JobState.PAUSED, [problem for problem in failed if problem.kind == ProblemKind.FAILED]
     if late is not None:
-        return "overrun" if late.kind == "overrun" else "missed", [late]
-    state = _state_of(facts, seat.runs[0]) if seat.runs else "unknown"
+        is_overrun = late.kind == ProblemKind.OVERRUN
+        return (JobState.OVERRUN if is_overrun else JobState.MISSED), [late]
+    state = _state_of(facts, seat.runs[0]) if seat.runs else JobState.UNKNOWN
     unreadable = list(judge_zones(facts, schedules))
-    if unreadable and state == "done":
-        return "unknown", failed + unreadable
+    if unreadable and state == JobState.DONE:
+        return JobState.UNKNOWN, failed + unreadable
     return state, failed + unreadable
 
 
-def _row(facts: RoleFacts, state: str, schedules: Sequence[Schedule], now_s: float) -> ScheduledJob:
+def _row(facts: RoleFacts, state: JobState, schedules: Sequence[Schedule], now_s: float) -> ScheduledJob:
     seat = facts.seats[0]
     newest = schedules[0] if schedules else Schedule("", "", None)
     last_run = seat.runs[0] if seat.runs else None
@@ -71,14 +73,14 @@ def _row(facts: RoleFacts, state: str, schedules: Sequence[Schedule], now_s: flo
 # How the runs have ended
 
 
-def _state_of(facts: RoleFacts, run: SlotRun) -> str:
+def _state_of(facts: RoleFacts, run: SlotRun) -> JobState:
     """Return the state that a run gives its job."""
     if run.fate is Fate.ENDED:
-        return "failed" if run.exit_code else "done"
+        return JobState.FAILED if run.exit_code else JobState.DONE
     # Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other.
     if run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
-        return "unknown"
-    return str(run.fate.value)
+        return JobState.UNKNOWN
+    return JobState(run.fate.value)
 
 
 def _ended_runs(facts: RoleFacts) -> list[SlotRun]:
@@ -110,7 +112,8 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
     text = f"{facts.role}, in the slot {run.slot}{where}, {run.how_it_ended}"
     if len(failures) > 1:
         text += f"; {len(failures)} attempts in a row have failed"
-    yield Problem(Level.ERROR, _state_of(facts, run), facts.role, text, _failure_hint(facts, run))
+    kind = ProblemKind.FAILED if run.fate is Fate.ENDED else ProblemKind.CUT_OFF
+    yield Problem(Level.ERROR, kind, facts.role, text, _failure_hint(facts, run))
 
 
 def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
@@ -141,7 +144,7 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
     hint = "raise --linger of the job, or give --linger 0 if those processes do not matter"
     if facts.origin == Origin.TIMER:
         hint = f"`polity job logs {shell_word(facts.role)}` names them; {hint}"
-    yield Problem(Level.WARNING, "children_ended", facts.role, text, hint)
+    yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)
 
 
 # Whether the job is on time
@@ -170,7 +173,7 @@ def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
         "first correct the clocks. A slot is never taken back, so if this stays, give the job a new role "
         f"on all nodes, and then retire {role} with {_retiring_command(facts)}"
     )
-    return Problem(Level.ERROR, "future_slot", role, text, hint)
+    return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
 
 
 def _overrun(facts: RoleFacts, schedule: Schedule) -> Problem | None:
@@ -183,7 +186,7 @@ def _overrun(facts: RoleFacts, schedule: Schedule) -> Problem | None:
         return None
     text = f"{facts.role} still runs on {run.node} for the slot {run.slot}, and {latest} is due"
     hint = f"look at the command on {run.node}; if it hangs, stop it there. --max-runtime limits a command"
-    return Problem(Level.ERROR, "overrun", facts.role, text, hint)
+    return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 
 def _missed(
@@ -200,8 +203,8 @@ def _missed(
         text += f"; the last was {seat.tenure.slot}"
     miss = miss_by_service(facts, reports, now_s - time_of(due).timestamp())
     if miss is not None and seat.tenure.is_vacant:
-        return Problem(Level.ERROR, "missed", facts.role, f"{text}; {miss.cause}", miss.hint)
-    return Problem(Level.ERROR, "missed", facts.role, text, _missed_hint(facts))
+        return Problem(Level.ERROR, ProblemKind.MISSED, facts.role, f"{text}; {miss.cause}", miss.hint)
+    return Problem(Level.ERROR, ProblemKind.MISSED, facts.role, text, _missed_hint(facts))
 
 
 def _missed_hint(facts: RoleFacts) -> str:
@@ -232,7 +235,7 @@ def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
                 f"see `polity doctor` on {node}. If this warning stays after the repair: "
                 f"`{clear_words(role, node)}`"
             )
-            yield Problem(Level.WARNING, "unfit", role, text, hint, node)
+            yield Problem(Level.WARNING, ProblemKind.UNFIT, role, text, hint, node)
 
 
 def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[Problem]:
@@ -246,4 +249,4 @@ def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[P
     if fit:
         text = f"only {fit[0]} can run {facts.role}, so the job stops if that node fails"
     hint = "repair or undrain its other nodes, or run the same `polity job add` on another node"
-    yield Problem(Level.WARNING, "one_node", facts.role, text, hint)
+    yield Problem(Level.WARNING, ProblemKind.ONE_NODE, facts.role, text, hint)

@@ -11,6 +11,7 @@ from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 from polity_cli.run.slots.runs import MAY_TAKE_S, slot_time
 from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import Origin
 
@@ -128,7 +129,7 @@ def judge_schedules(facts: RoleFacts, schedules: list[Schedule], now_s: float) -
     if not all(map(_is_added, nodes)):
         hint += ". polity learns of a changed crontab when the new line runs, and forgets old lines "
         hint += f"at `polity clear {shell_word(facts.role)}`"
-    yield Problem(Level.WARNING, "differs", facts.role, text, hint)
+    yield Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, text, hint)
 
 
 def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Problem]:
@@ -143,7 +144,7 @@ def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Pro
         cause = f"this node cannot read its schedule '{unreadable.line}'"
         hint = "upgrade polity on this node"
     text = f"{facts.role} may have missed a run: {cause}"
-    yield Problem(Level.WARNING, "unknown_schedule", facts.role, text, hint)
+    yield Problem(Level.WARNING, ProblemKind.UNKNOWN_SCHEDULE, facts.role, text, hint)
 
 
 @lru_cache(maxsize=1024)
