@@ -28,7 +28,13 @@ ONLY_COMMANDS = {
     **dict.fromkeys(
         (
             f"status/{name}.py"
-            for name in ("judge_services", "judge_jobs", "judge_nodes", "judge_ties", "work")
+            for name in (
+                "judge_definitions",
+                "judge_holders",
+                "judge_jobs",
+                "judge_ties",
+                "work",
+            )
         ),
         "the status describes the runs of the whole cluster",
     ),
@@ -36,6 +42,7 @@ ONLY_COMMANDS = {
     "system/systemd.py": "the options of systemctl and journalctl",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",
+    "wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",
     "…the command for … began first": "reworded in the sentence that it ends",
     "…its command …": "reworded in the sentence that it ends",
