@@ -19,7 +19,7 @@ RULES = ROOT / "docs/samples/prometheus-rules.yml"
 
 
 def test_each_kind_has_a_rule_and_no_rule_invents_a_kind():
-    used = {"failed", "cut_off"}  # the rule passes the state of the job
+    used = set()
     for path in (ROOT / "polity_cli/status").glob("*.py"):
         source = path.read_text()
         used |= {ProblemKind[name] for name in re.findall(r"ProblemKind\.([A-Z_]+)", source)}
