@@ -1,6 +1,5 @@
 """What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
 
-import os
 from datetime import UTC, datetime
 
 from polity_cli.cli import redirection
@@ -114,9 +113,8 @@ def _warn_if_redirected(invocation: Invocation, job: Definition, heading: str) -
     """Show the stored line where the user sees it. Whoever asks for JSON redirects it on purpose."""
     if invocation.options.as_json or not redirection.is_redirected():
         return
-    if not os.isatty(1):
-        redirection.say(heading)
-        redirection.say(_stored(job))
+    redirection.repeat_for_user(heading)
+    redirection.repeat_for_user(_stored(job))
     _warn(
         "your shell has applied a |, > or < to `polity job add` itself, and the job has only the line shown. "
         "If that part belongs to the job, add it again with the whole command in single quotes after --shell"

@@ -18,6 +18,7 @@ from polity_cli.client.drains import check_unreserved
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_line
+from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import Definition, shell_command
 from polity_cli.jobs.environment import check_assignment
@@ -161,7 +162,7 @@ def _folder_of(chdir: str | None) -> str:
 def _service_of(with_service: str | None, role: str) -> str:
     if with_service is None:
         return ""
-    service = composed(check_unreserved(with_service))
+    service = composed(check_unreserved(check_role(with_service)))
     if service == role:
         raise BadInput(
             f"the job {role} cannot run with itself",

@@ -30,6 +30,16 @@ def say(text: str) -> None:
     say_past_stderr(text)
 
 
+def repeat_for_user(text: str) -> None:
+    """Show a line of the answer to a user who does not see stdout, without writing it there twice."""
+    if os.isatty(_STDOUT):
+        return
+    with suppress(OSError):
+        if not os.path.sameopenfile(_STDOUT, _STDERR):
+            terminal.say(text)
+    say_past_stderr(text)
+
+
 def say_past_stderr(text: str) -> None:
     """Write a line to the terminal, if there is one and stderr leads elsewhere."""
     if not os.isatty(_STDERR):

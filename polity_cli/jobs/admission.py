@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import subprocess
 from collections.abc import Callable, Container
 from datetime import UTC, datetime
 
@@ -28,6 +29,8 @@ from polity_cli.wire.ties import ties_by_role
 Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
 """How lines of crontabs begin that only a shell can run."""
+_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
+"""To another program, -n may mean anything."""
 
 
 def check_command(job: Definition, warn: Warn) -> None:
@@ -50,6 +53,25 @@ def check_command(job: Definition, warn: Warn) -> None:
         warn(f"the job runs {in_job}, while your shell runs {in_shell}")
     if any("\\%" in word for word in job.argv):
         warn("the command has \\%, as a crontab needs it. A job keeps the backslash, so write % alone")
+    if error_text := _syntax_error(job):
+        warn(f"the shell will probably refuse the command, so check its quotes: {error_text}")
+
+
+def _syntax_error(job: Definition) -> str:
+    """Have the shell parse the text of --shell, and run nothing. A text may change how its rest is parsed."""
+    if job.script is None or job.argv[0] not in _CHECKING_SHELLS:
+        return ""
+    try:
+        done = subprocess.run(
+            [job.argv[0], "-n", "-c", "--", job.script],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            env={},
+        )
+    except OSError:  # the check of the program has reported that
+        return ""
+    return " ".join(done.stderr.split()) if done.returncode else ""
 
 
 def _not_found_hint(name: str, in_shell: str | None) -> str:

@@ -332,7 +332,7 @@ class Runner:
             self._has_cut_children = job.linger_s > 0
             logger.warning(
                 "the command of %s has ended, and polity stops the processes that it has left behind: "
-                "%s. They get %.10g s at most, by --linger",
+                "%s. They get --linger, %.10g s, unless --max-runtime or a stop comes first",
                 job.role,
                 names,
                 job.linger_s,

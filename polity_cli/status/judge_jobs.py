@@ -141,7 +141,7 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
         f"{facts.role}, in the slot {run.slot} on {run.node}, left processes behind that polity had to end, "
         "so its work may be incomplete"
     )
-    hint = "raise --linger of the job, or give --linger 0 if those processes do not matter"
+    hint = "raise the job's --linger and any --max-runtime, or give --linger 0 if they do not matter"
     if facts.origin == Origin.TIMER:
         hint = f"`polity job logs {shell_word(facts.role)}` names them; {hint}"
     yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)

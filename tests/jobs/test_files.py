@@ -15,7 +15,7 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.group import cli
 from polity_cli.config.settings import load
 from polity_cli.errors import BadInput
-from polity_cli.jobs import output, unit_files
+from polity_cli.jobs import admission, output, unit_files
 from polity_cli.jobs.crontab import crontab_line
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.inventory import added_jobs
@@ -172,6 +172,7 @@ def test_arguments_stay_text_in_a_crontab() -> None:
         ("--env POLITY_ROLE=a true", 2, "polity itself sets"),
         ("--env PATH=/nowhere true", 127, "'true' cannot be started"),
         ("--chdir '/no such' true", 2, "mkdir -p '/no such'"),
+        ("--with '' true", 2, "empty"),
         ("--with backup true", 2, "with itself"),
         ("--with db --chdir /on/its/disk true", 2, "cannot follow a service"),
         ("--with db no-such-program", 127, "no-such-program"),
@@ -182,3 +183,16 @@ def test_add_without_systemd(words: str, code: int, said: str) -> None:
     answer = json.loads(done.stdout.splitlines()[0])
     assert (answer["exit_code"], mismatches(answer)) == (code, [])
     assert said in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("script", "said"), [('echo "a', "check its quotes"), ("date +\\%F", "write % alone"), ("touch ran", "")]
+)
+def test_add_warns_of_a_doubtful_script_and_never_runs_it(
+    script: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    warnings: list[str] = []
+    admission.check_command(JOB._replace(argv=("/bin/sh", "-c", script)), warnings.append)
+    assert [said in warning for warning in warnings] == ([True] if said else [])
+    assert not (tmp_path / "ran").exists()

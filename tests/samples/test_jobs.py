@@ -95,6 +95,7 @@ def test_a_line_of_a_crontab(site: Site) -> None:
     pasted = f"polity job add dump {NEVER} -- du -s /etc 2>&1 | gzip >/tmp/dump.gz"
     shown = db1.do(f"script -qec {shlex.quote(pasted)} /dev/null")
     assert "--time-zone UTC -- du -s /etc\nwarning: your shell" in shown
+    assert db1.do("zcat /tmp/dump.gz").count("du -s /etc") == 1
 
     db1.do("install -d -o nobody /opt/mail")
     script = "(sleep 1; echo $PROXY $OWN $(ulimit -n) >sent) & sleep 600 &"
