@@ -49,7 +49,7 @@ from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
 from polity_cli.system import reload_socket
 from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
-from polity_cli.system.log import log_to_stderr, logger, occurrence
+from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.stop import Stop
@@ -162,6 +162,7 @@ class Agent:
             on_stop_signal(self._handle_signal, signal.SIGHUP)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
             reload_socket.listen(self._reload)
+            self._renew_log_level()
             start_thread("reconcile", self._reconcile_electorate)
             self._renew_failover()
             self._renew_watcher()
@@ -198,6 +199,7 @@ class Agent:
 
     def _apply(self, old: Settings, new: Settings) -> None:
         self._settings = self._client.settings = new
+        self._renew_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
             self._renew_failover()
@@ -213,6 +215,10 @@ class Agent:
         self._reloaded = Stop(self._stopping)
         reloaded.set()
         self._members_changed.set()
+
+    def _renew_log_level(self) -> None:
+        set_level(self._settings.log_level)
+        self._board.announce_log_level(self._settings.log_level)
 
     def _renew_failover(self) -> None:
         self._failover_part.end(_PART_ENDS_S)

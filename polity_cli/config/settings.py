@@ -24,6 +24,9 @@ from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
+DEFAULT_LOG_LEVEL = "info"
+_LOG_LEVELS = ("debug", "info", "warning", "error")
+"""Those of `system/log.py`, which the hook must not import for each event."""
 
 # The keys of the configuration file, and the environment variables that override them.
 _VARIABLES = {
@@ -53,6 +56,7 @@ class Settings(NamedTuple):
     `config` is the path of the configuration file that was read, or None. `watch`, `direct` and `http` come
     from the tables of the same names, and are None if the table is absent; for `direct` that means the
     defaults. `roles` has an entry for each table [roles.NAME]. `rpc_user` is the user that Serf runs as.
+    `log_level` is that of the file; `system/log.py` lets POLITY_LOG_LEVEL override it.
     """
 
     rpc_addr: str
@@ -68,6 +72,7 @@ class Settings(NamedTuple):
     http: HttpSettings | None = None
     rpc_user: str | None = None
     notify: NotifySettings | None = None
+    log_level: str = DEFAULT_LOG_LEVEL
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the policy in the table [roles.ROLE], or None if the role has no table."""
@@ -121,6 +126,7 @@ def load(
         watch=watch_settings(tables["watch"], path) if "watch" in tables else None,
         notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
         roles=failover_policies(tables.get("roles", {}), path),
+        log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), path),
     )
 
 
@@ -155,6 +161,14 @@ def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[st
         durations[key] = duration_setting(source, key, value)
     strike_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
     return ReconcileSettings(strike_failed_after_s=strike_after_s, **durations)
+
+
+def _log_level(name: str, path: str) -> str:
+    """Return the name of a level in lower case. Raises BadConfiguration."""
+    if name.lower() not in _LOG_LEVELS:
+        hint = f"use one of {', '.join(_LOG_LEVELS)}"
+        raise setting_error(path, "log_level", f"{name!r} is no log level", hint)
+    return name.lower()
 
 
 def _token(option: str | None, path: str | None, environ: Mapping[str, str]) -> str | None:

@@ -52,6 +52,7 @@ class Board:
         self._entries: dict[object, _Entry] = {}
         self._remembered: dict[str, WorkReport] = {}
         self._found = NodeReport()
+        self._log_level = ""
         self._inspected_s, self._pending_since_s = -inf, inf
 
     @property
@@ -125,7 +126,20 @@ class Board:
         for key, entry in self._entries.items():
             if (is_unfit := bool(fault or self._failure_of(entry.work.role))) != entry.is_unfit:
                 self._entries[key] = entry._replace(is_unfit=is_unfit)
-                entry.reply({"is_unfit": is_unfit})
+                self._reply_to(self._entries[key])
+
+    def announce_log_level(self, level: str) -> None:
+        """Have the supervisors log at this level, also those that connect later."""
+        with self._lock:
+            self._log_level = level
+            for entry in self._entries.values():
+                self._reply_to(entry)
+
+    def _reply_to(self, entry: _Entry) -> None:
+        reply: dict[str, object] = {"is_unfit": entry.is_unfit}
+        if self._log_level and entry.work.origin == Origin.TIE:  # the log of any other run is its user's
+            reply["log_level"] = self._log_level
+        entry.reply(reply)
 
     # For any node
 

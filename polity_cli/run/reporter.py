@@ -1,6 +1,7 @@
 """Tells this node's agent what a service or a job does, for the node's report (`reports/board.py`).
 
-The run works without an agent, and its work never waits for this connection.
+The agent answers whether the node is unfit, and tells a supervisor its log level. The run works without an
+agent, and its work never waits for this connection.
 """
 
 import threading
@@ -15,6 +16,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s
+from polity_cli.system.log import set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
 from polity_cli.transport.questions import decode, question
@@ -166,7 +168,10 @@ class Reporter:
             return False
         link.notice_hang_up()  # so that no send waits for an agent that hangs
         while reply := link.next():
-            self._is_unfit = (decode(reply[2]) or {}).get("is_unfit") is True
+            answer = decode(reply[2]) or {}
+            self._is_unfit = answer.get("is_unfit") is True
+            if level := answer.get("log_level"):
+                set_level(str(level))
         return link.is_open
 
     def _send(self) -> None:

@@ -18,9 +18,8 @@ SYSLOG_PRIORITIES = {
     logging.CRITICAL: 2,
 }
 """The numbers of syslog(3), whose module some systems lack."""
-_LEVELS = {
-    name: logging.getLevelNamesMapping()[name.upper()] for name in ("debug", "info", "warning", "error")
-}
+_LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+_LEVEL_VARIABLE = "POLITY_LOG_LEVEL"
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
@@ -42,10 +41,22 @@ def log_to(handler: logging.Handler) -> None:
     """Make `handler` the only output of the log, at the level that POLITY_LOG_LEVEL names."""
     logger.handlers = [handler]
     logger.propagate = False
-    name = os.environ.get("POLITY_LOG_LEVEL") or "info"
+    name = os.environ.get(_LEVEL_VARIABLE) or "info"
     logger.setLevel(_LEVELS.get(name.lower(), logging.INFO))
     if name.lower() not in _LEVELS:  # no reason to stop a voter or to skip a job
-        logger.warning("POLITY_LOG_LEVEL is %r, and is ignored; use one of %s", name, ", ".join(_LEVELS))
+        logger.warning("%s is %r, and is ignored; use one of %s", _LEVEL_VARIABLE, name, ", ".join(_LEVELS))
+
+
+def set_level(name: str) -> None:
+    """Log at the level of the setting `log_level` from now on, unless POLITY_LOG_LEVEL overrides it.
+
+    An unknown level changes nothing, because it may come from an agent of a later version.
+    """
+    if os.environ.get(_LEVEL_VARIABLE, "").lower() in _LEVELS:
+        return
+    if name in _LEVELS and _LEVELS[name] != logger.level:
+        logger.setLevel(_LEVELS[name])
+        logger.info("the log level is %s now", name)
 
 
 def log_to_stderr(program: str) -> None:

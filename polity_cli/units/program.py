@@ -11,6 +11,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Job
 from polity_cli.system import systemd
+from polity_cli.system.log import set_level
 from polity_cli.system.signals import StopSignal
 from polity_cli.units import adoption, replacement
 from polity_cli.units.addresses import Address
@@ -45,6 +46,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             address.remove()
     line = Line.of(sys.argv)
     with closing(Client(load_settings())) as client:
+        set_level(client.settings.log_level)
         node = Node(
             job=job,
             definition=definition,

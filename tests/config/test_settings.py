@@ -335,6 +335,16 @@ def test_the_hook_ignores_the_table_voters(tmp_path: Path) -> None:
     assert environment.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
 
 
+def test_the_log_level_is_checked(tmp_path: Path) -> None:
+    path = tmp_path / "polity.toml"
+    path.write_text('log_level = "DEBUG"')
+    assert settings.load(config=str(path), environ={}).log_level == "debug"
+    path.write_text('\nlog_level = "loud"')
+    with pytest.raises(BadConfiguration, match="line 2, 'loud' is no log level") as caught:
+        settings.load(config=str(path), environ={})
+    assert caught.value.hint == "use one of debug, info, warning, error"
+
+
 def test_has_roles(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     for text, expected in (("", False), ("[voters]\n", False), ("[roles.x]\n", True)):

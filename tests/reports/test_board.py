@@ -41,6 +41,16 @@ def run(board, work):
     return heard
 
 
+def test_only_supervisors_hear_the_log_level_and_each_change_of_it(board):
+    board.announce_log_level("info")
+    assert run(board, WEB) == [{"is_unfit": False}]
+    heard = []
+    with board.connection() as tell:
+        tell(WEB._replace(origin="tie", failure="no file").data(), heard.append)
+        board.announce_log_level("debug")
+    assert heard == [{"is_unfit": True, "log_level": "info"}, {"is_unfit": True, "log_level": "debug"}]
+
+
 @pytest.mark.parametrize(("up_s", "failure"), [(STEADY_S - 1, "no file"), (STEADY_S, "")])
 def test_a_failed_start_outlasts_its_run_until_a_start_has_lasted(board, clock, up_s, failure):
     run(board, WEB._replace(failure="no file"))

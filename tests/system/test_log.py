@@ -9,7 +9,7 @@ import pytest
 
 SET_UP = """
 import os, sys, threading
-from polity_cli.system.log import log_to_stderr, logger, occurrence
+from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 log_to_stderr("polity agent")
 """
 EACH_LEVEL = "logger.debug('d'); logger.info('i'); logger.warning('w'); logger.error('e')"
@@ -47,6 +47,21 @@ def test_a_repeating_message_is_logged_ever_more_rarely_except_at_level_debug(lo
 )
 def test_the_environment_sets_the_level(log_of, level, shown):
     assert messages(log_of(EACH_LEVEL, level=level)) == list(shown)
+
+
+@pytest.mark.parametrize(
+    ("variable", "setting", "shown"),
+    [
+        ("", "debug", "diwe"),
+        ("", "error", "e"),
+        ("error", "debug", "e"),
+        ("loud", "error", "e"),
+        ("", "new", "iwe"),
+    ],
+)
+def test_the_setting_changes_the_level_unless_the_environment_has_one(log_of, variable, setting, shown):
+    lines = log_of(f"set_level({setting!r}); {EACH_LEVEL}", level=variable)
+    assert [text for text in messages(lines) if len(text) == 1] == list(shown)
 
 
 def test_an_unknown_level_is_reported_and_stops_nothing(log_of):
