@@ -378,6 +378,13 @@ class Agent:
             self._notify_part.start(service.run)
 
     def _set_votes(self, votes: bool) -> None:
+        if votes != self._votes:
+            why = (
+                "it is enrolled, or has the voters' tag"
+                if votes
+                else "it is not enrolled, and lacks the voters' tag"
+            )
+            logger.debug("electorate: this node %s, because %s", "votes" if votes else "does not vote", why)
         self._votes = votes
         sys.setswitchinterval(_SWITCH_INTERVAL_S if votes else _DEFAULT_SWITCH_INTERVAL_S)
 
@@ -520,6 +527,7 @@ class Agent:
         while not self._stopping.wait(_TICK_S):
             try:
                 if roles := orphans.due():
+                    logger.debug("%s: gives back, because no run has the run file", ", ".join(sorted(roles)))
                     with self._client.session(self._stopping) as session:
                         give_back(session, self._settings, roles)
                     failures = 0

@@ -303,6 +303,7 @@ class FailoverManager:
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
         policy, view = self._policy(role), self._views[role]
+        logger.debug("%s: tries to %s (%s): %s", role, action.value, view.tenure, view.state.value)
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
         try:

@@ -131,6 +131,12 @@ def reconcile(
     # Only the node whose turn has come asks a quorum about drains: each query starts a hook on every node.
     overdue = frozenset(it for it in absences.over(limits, now_s()) if not seems_drained(session, it))
     gone = _confirmed(session, absences, overdue) if can_spare_any(electorate.goal, overdue) else frozenset()
+    for node, status, since in absences.seen:
+        if node in enrolled:
+            verdict = "may be removed" if node in gone else "stays a voter"
+            logger.debug(
+                "electorate: %s %s; Serf shows it %s for %.0f s", node, verdict, status, time() - since
+            )
     found = _wait_for_turn(session, electorate, gone, wait)
     if found is None:
         return False
@@ -170,6 +176,13 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
         except BadInput as error:
             logger.warning("the electorate is not changed: %s", error)
             continue
+        logger.debug(
+            "electorate: plans to enrol %s and to remove %s; %d voters answer now, and %d afterwards",
+            ", ".join(plan.enrols) or "no node",
+            ", ".join(plan.strikes) or "no node",
+            plan.answer_before,
+            plan.answer_after,
+        )
         if plan.is_empty:
             return False
         if plan.lacks and not found.electorate.is_joint:

@@ -148,6 +148,8 @@ class Rejoiner:
             with suppress(OSError):  # on a full disk, the book in memory still serves
                 self._file.write(self._book)
         absent = self._absent(view)
+        if absent:
+            logger.debug("electorate: calls %s, because Serf shows only %s alive", absent, sorted(view.alive))
         self._join_any(absent, view.alive.values())
         return bool(absent)
 

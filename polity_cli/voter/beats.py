@@ -96,6 +96,8 @@ class BeatVoter:
             is_in_epoch and view.is_current[lease] and self._is_covered(lease, is_recorded, view, now_ms)
             for lease, is_recorded in zip(beat.leases, recorded, strict=True)
         )
+        if not all(verdicts):
+            _log_refusals(beat, verdicts, view, is_in_epoch=is_in_epoch)
         return m.Beaten(beat.attempt, *me[:3], verdicts, me.serial)
 
     def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
@@ -127,7 +129,8 @@ class BeatVoter:
         if not is_noted or spare_ms < 1000 * STALL_S:
             with self._lock:
                 if self._wanted_in != (view.me.polity, view.me.epoch):
-                    self._wanted, self._wanted_in = {}, (view.me.polity, view.me.epoch)
+                    self._wanted = {}
+                    self._wanted_in = (view.me.polity, view.me.epoch)
                 self._wanted[lease.role] = lease
                 self._wake.set()
         return is_noted and spare_ms >= 0
@@ -142,13 +145,15 @@ class BeatVoter:
                     wake = self._wake = Stop(stop)
                 try:
                     writer = writer or self._start(path, node, opened)
-                    pause_s, failures = _TICK_S if writer is None else self.tend(writer), 0
+                    pause_s = _TICK_S if writer is None else self.tend(writer)
+                    failures = 0
                 except (LedgerError, OSError) as error:
                     failures += 1
                     logger.warning(
                         "renewals of leases may need the disk again: %s", error, extra=occurrence(failures)
                     )
-                    pause_s, wake = _TICK_S, stop
+                    pause_s = _TICK_S
+                    wake = stop
                 wake.wait(pause_s)
             if writer is not None:
                 with suppress(LedgerError):  # the notes then stay, as after a crash
@@ -179,14 +184,15 @@ class BeatVoter:
         give a dead holder its whole lease again. A living holder gets a new note with its next beat.
         """
         notes, left_ms = writer.noted_leases()
-        self.memory.kept = {it.role: Kept(it, _now_ms() + min(it.left_ms, left_ms)) for it in notes}
+        self.memory.kept = {note.role: Kept(note, _now_ms() + min(note.left_ms, left_ms)) for note in notes}
         for kept in self.memory.kept.values():
             kept.is_open = False
         self._reader = reader
 
     def _abandon(self) -> None:
         """Once the lock is free, another agent may renew the leases whose notes are left."""
-        self._reader, self.memory.kept = None, {}
+        self._reader = None
+        self.memory.kept = {}
 
     def tend(self, writer: Ledger, *, is_last: bool = False) -> float:
         """Write what is due, in one commit. Returns the seconds until the next call, unless a beat wakes it.
@@ -196,24 +202,55 @@ class BeatVoter:
         kept = self.memory.kept
         released = writer.released_notes() if kept else {}
         with self._lock:
-            wanted, self._wanted, epoch = {} if is_last else self._wanted, {}, self._wanted_in
+            wanted = {} if is_last else self._wanted
+            self._wanted = {}
+            epoch = self._wanted_in
             now_ms = _now_ms()
-            for role, it in kept.items():
-                is_replaced = wanted.get(role, it.lease) != it.lease
-                if is_last or is_replaced or it.until_ms <= now_ms or released.get(role, 0) > it.lease.term:
-                    it.is_open = False
-        ended = [it.rest(now_ms) for it in kept.values() if not it.is_open]
+            for role, entry in kept.items():
+                is_replaced = wanted.get(role, entry.lease) != entry.lease
+                is_released = released.get(role, 0) > entry.lease.term
+                if is_last or is_replaced or entry.until_ms <= now_ms or is_released:
+                    entry.is_open = False
+        ended = [entry.rest(now_ms) for entry in kept.values() if not entry.is_open]
         if wanted or ended:
-            longest_ms = max((it.left_ms for it in wanted.values()), default=0)
+            longest_ms = max((lease.left_ms for lease in wanted.values()), default=0)
             change = NoteChange(
                 ended, wanted.values(), *epoch, longest_ms + 1000 * STALL_S, longest_ms + 1000 * _AHEAD_S
             )
             noted = wanted if writer.change_notes(change) else {}
             new = {role: Kept(lease, _now_ms() + lease.left_ms) for role, lease in noted.items()}
-            kept = self.memory.kept = new | {role: it for role, it in kept.items() if it.is_open}
+            kept = self.memory.kept = new | {role: entry for role, entry in kept.items() if entry.is_open}
             for lease in ended:
+                _log_end(lease)
                 self._on_end(places.key_of(lease.role))
-        return min((min(_TICK_S, (it.until_ms - _now_ms()) / 1000) for it in kept.values()), default=inf)
+        if not kept:
+            return inf
+        first_end_ms = min(entry.until_ms for entry in kept.values())
+        return min(_TICK_S, (first_end_ms - _now_ms()) / 1000)
+
+
+def _log_refusals(beat: m.Beat, verdicts: bytes, view: _View, *, is_in_epoch: bool) -> None:
+    for lease, is_kept in zip(beat.leases, verdicts, strict=True):
+        if is_kept:
+            continue
+        if not is_in_epoch:
+            why = f"the beat is of electorate {beat.epoch}, and this voter is in {view.me.epoch}"
+        elif not view.is_current[lease]:
+            why = "this voter knows a later term"
+        else:
+            why = "the ledger does not cover that lease yet"
+        logger.debug(
+            "%s: does not keep the beat of %s (term %d), because %s", lease.role, lease.node, lease.term, why
+        )
+
+
+def _log_end(rest: RunningLease) -> None:
+    why = "no beat has come for a whole lease"
+    if rest.left_ms > 0:
+        why = f"it was released or replaced, or an agent ends; {rest.left_ms} ms are left"
+    logger.debug(
+        "%s: stops renewing the lease of %s (term %d), because %s", rest.role, rest.node, rest.term, why
+    )
 
 
 def _may_be_kept(lease: RunningLease, register: m.Register) -> bool:

@@ -7,6 +7,8 @@ from time import monotonic
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
+from polity_cli.consensus.describe import describe
+from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import LedgerError, SerfError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import log
@@ -104,6 +106,7 @@ class Voter:
                 if non_voter.shows_newer_record(self._ledger, query):
                     self._on_behind()
             self._report_change(query)
+            self._log_vote(query, reply)
             return reply
         except codec.Garbled as error:
             self.garbled += 1
@@ -119,15 +122,17 @@ class Voter:
         """Like `answer` for each message, but with one commit for all."""
         # Messages about many roles use caches that need a new serial number after each change.
         # A list of roles must follow the commit of its epoch, because beats are kept until then.
-        may_group = not any(codec.is_about_many(it) or codec.is_kind(it, m.ListRoles) for it in messages)
+        may_group = not any(
+            codec.is_about_many(data) or codec.is_kind(data, m.ListRoles) for data in messages
+        )
         if len(messages) > 1 and may_group and not all(map(codec.is_read, messages)):
-            with suppress(
-                codec.Garbled, LedgerError
-            ):  # one bad message must not cost the others their answers
+            # One bad message must not cost the others their answers.
+            with suppress(codec.Garbled, LedgerError):
                 queries = [codec.decode_with_serials(message, 2 * reply_bytes) for message in messages]
                 replies = handler.respond_to_all(self._ledger, queries, reply_bytes)
-                for query, _ in queries:
+                for (query, _), reply in zip(queries, replies, strict=True):
                     self._report_change(query)
+                    self._log_vote(query, reply)
                 return replies
         return [self.answer(message, reply_bytes) for message in messages]
 
@@ -140,6 +145,17 @@ class Voter:
             and (not query.lasts_s or query.node == places.ASKER)
         ):
             self._on_change(query.role[: places.KEY_LENGTH])
+
+    def _log_vote(self, query: m.Message, data: bytes | None) -> None:
+        """Log the answer to a proposal, with the state that explains it. Reads decide nothing."""
+        if data is None or not self._logger.isEnabledFor(logging.DEBUG):
+            return
+        if not isinstance(query, m.Stand | m.Prepare | m.Accept):
+            return
+        with suppress(codec.Garbled):  # the log must not cost a vote
+            reply = codec.decode_reply(data)
+            vote = vote_of(query, reply) if isinstance(reply, m.State) else "no vote"
+            self._logger.debug("vote on %s: %s; this voter: %s", describe(query), vote, describe(reply))
 
     def _log_repeated(self, level: int, what: str, count: int, reason: str) -> None:
         # The library may pass a program's own logger, which lacks the filter that thins out repeats.

@@ -107,6 +107,7 @@ class DeliveryWorker(threading.Thread):
         except DeliveryFailed as error:
             self._schedule_retry(change, name, error)
             return
+        logger.debug("%s delivered, because its holder is now %s", name, change.holder or "no node")
         retry = self._retries.pop(change.role, None)
         if retry is not None:
             logger.info("%s delivered after %d tries", name, retry.failures + 1)
