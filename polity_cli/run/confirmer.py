@@ -22,6 +22,7 @@ from math import inf
 from polity_cli.client.beats import Beat
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import LONGEST_BEATEN_S, MOST_BEATEN, RunningLease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.errors import PolityError
@@ -43,6 +44,7 @@ _BY_SERF_S = 2.0
 """Ample for a confirmation by Serf, with a lost query."""
 _MOST_RENEWING = 16
 """All roles of a process are late together, and each query needs a session with about five descriptors."""
+_NO_BEATS = f"beats need an agent, a stable electorate and a lease up to {LONGEST_BEATEN_S} s"
 
 _Key = tuple[Client, str, bytes]
 
@@ -78,7 +80,7 @@ class Confirmer:
         self._limiter: threading.Semaphore | None = None
 
     def start(self) -> None:
-        """Raises RuntimeError if no thread can be started."""
+        """Add the role to this process's thread for beats. Raises RuntimeError if that cannot be started."""
         with _lock:
             is_new = self._key not in _beaters
             if is_new:
@@ -100,7 +102,8 @@ class Confirmer:
     def stop(self) -> None:
         self._stopped.set()
         with _lock:
-            if (beater := _beaters.get(self._key)) is not None and self in beater.roles:
+            beater = _beaters.get(self._key)
+            if beater is not None and self in beater.roles:
                 beater.roles = tuple(role for role in beater.roles if role is not self)
                 beater.changed.set()
 
@@ -109,7 +112,7 @@ class Confirmer:
         return self.held.client, self.held.node, self.held.electorate.polity
 
     def goes_on(self) -> bool:
-        """Ask the holder before each renewal, because a holder that is stuck cannot call `stop`."""
+        """Return whether to renew once more. This asks the holder, because a stuck one cannot call `stop`."""
         if not self._renews(boottime_s()):
             self.stop()
         return not self._stopped.is_set()
@@ -130,8 +133,9 @@ class Confirmer:
         return self.late_s if self._failures else inf
 
     def on_beaten(self, asked_s: float) -> None:
+        """Confirm the role as of `asked_s`, because a quorum has kept both beats, and plan the next beat."""
         if self._renewer is not None:
-            logger.debug("beats confirm %s again", self.lease.role)
+            logger.debug("%s: needs no renewer any more, because a quorum keeps its beats", self.lease.role)
             self._renewer.stop()
         self._renewer = None
         self._failures = 0
@@ -162,7 +166,7 @@ class Confirmer:
         if self._renewer is not None:
             self._renewer.hurry()
             return
-        logger.debug("renewing %s on the voters' disks, because %s", self.lease.role, why)
+        logger.debug("%s: renews on the voters' disks, because %s", self.lease.role, why)
         held = self.held._replace(confirmed_s=self._confirmed_s)
         renewer = Renewer(
             held,
@@ -211,6 +215,7 @@ class _Beater:
             del _beaters[self._key]
 
     def _take_roles(self) -> tuple[Confirmer, ...]:
+        """Return the roles for the next step. If there are none, a later role gets a new thread."""
         with _lock:
             self.changed = Stop()
             if not self.roles:
@@ -218,30 +223,39 @@ class _Beater:
             return self.roles
 
     def _step(self, roles: Sequence[Confirmer], follower: Follower) -> None:
+        """Confirm the roles that are due, and sleep until there is more to do."""
         now_s = boottime_s()
-        if due := [role for role in roles if role.due_s <= now_s][:MOST_BEATEN]:
-            self._confirm(due, follower)
+        due = [role for role in roles if role.due_s <= now_s]
+        if due:
+            self._confirm(due[:MOST_BEATEN], follower)
         late_s = self._help_late_roles(Confirmer.late_between_beats_s, "no quorum keeps its beats")
-        wake_s = min(late_s, self._follow(roles, follower), *(role.due_s for role in roles))
-        self._hear_news(follower, wake_s - boottime_s())
+        follow_s = self._follow(roles, follower)
+        beat_s = min(role.due_s for role in roles)
+        self._hear_news(follower, min(late_s, follow_s, beat_s) - boottime_s())
 
     def _hear_news(self, follower: Follower, timeout_s: float) -> None:
+        """Wait for news, and have a quorum asked about each role that has a later term in them."""
         terms = follower.wait(timeout_s, stop=self.changed)
-        for role in self.roles if terms else ():
-            if terms.get(role.lease.role, 0) > role.lease.term:
-                role.ask_now(f"there is news of term {terms[role.lease.role]}")
+        if not terms:
+            return
+        for role in self.roles:
+            term = terms.get(role.lease.role, 0)
+            if term > role.lease.term:
+                role.ask_now(f"there is news of term {term}")
 
     def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
         """Follow the roles that are old enough. Returns when the next role will be."""
         from_s = {role: role.held.confirmed_s + _NEWS_AFTER_S for role in roles}
         now_s = boottime_s()
         wanted = {role for role in roles if from_s[role] <= now_s}
-        for role in self._followed - wanted:
-            follower.discard(role.lease.role)
-        for role in roles if wanted != self._followed else ():
-            if role in wanted:
-                follower.add(role.lease.role)
-        self._followed = wanted
+        if wanted != self._followed:
+            for role in self._followed - wanted:
+                follower.discard(role.lease.role)
+            # All are added again, because a role that has ended may have had the name of one that goes on.
+            for role in roles:
+                if role in wanted:
+                    follower.add(role.lease.role)
+            self._followed = wanted
         return min((at_s for at_s in from_s.values() if at_s > now_s), default=inf)
 
     def _help_late_roles(self, late_s: Callable[[Confirmer], float], why: str) -> float:
@@ -262,44 +276,60 @@ class _Beater:
         return self._help_late_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
+        """Send the two beats of a confirmation, and tell each role how that went."""
         self._has_seen_agent |= follower.has_agent
         electorate = self._client.newest(due[0].held.electorate)
-        may_beat = self._has_seen_agent and not is_joint_epoch(electorate.epoch)
-        beaten = [role for role in due if may_beat and role.bounds.lease_s <= LONGEST_BEATEN_S]
+        beaten = [role for role in due if self._can_beat(role, electorate)]
         for role in due:
             if role not in beaten and not role.has_renewer:
-                role.ask_now(
-                    f"beats need an agent, a stable electorate and a lease up to {LONGEST_BEATEN_S} s"
-                )
+                role.ask_now(_NO_BEATS)
         asked_s = boottime_s()
         is_answered = False
         for _ in range(2):
-            if beaten := [role for role in beaten if role.goes_on()]:
-                beat = self._sender.send(electorate, [role.lease for role in beaten])
-                kept = set(self._await(beat, asked_s, follower))
-                is_answered = beat.has_quorum
-                beaten = [role for role in beaten if role.lease in kept]
+            beaten = [role for role in beaten if role.goes_on()]
+            if not beaten:
+                break
+            beat = self._sender.send(electorate, [role.lease for role in beaten])
+            kept = set(self._await(beat, asked_s, follower))
+            is_answered = beat.has_quorum
+            beaten = [role for role in beaten if role.lease in kept]
         for role in due:
             if role in beaten:
                 role.on_beaten(asked_s)
             else:
                 role.on_failure(is_answered=is_answered)
 
+    def _can_beat(self, role: Confirmer, electorate: Electorate) -> bool:
+        if not self._has_seen_agent or is_joint_epoch(electorate.epoch):
+            return False
+        return role.bounds.lease_s <= LONGEST_BEATEN_S
+
     def _await(self, beat: Beat, asked_s: float, follower: Follower) -> list[RunningLease]:
-        """Return the leases that a quorum has kept. The role with the shortest grace limits the wait."""
-        while beat.silent and len(beat.kept()) < len(beat.message.leases) and (roles := self.roles):
-            bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
-            # A silent voter could still save some leases, but the other roles must not wait for it.
-            # Without a quorum, wait long: after lost packets a new beat would only queue behind this one.
-            limit_s = bounds.patience_s / 2 if beat.has_quorum else 2 * bounds.grace_s / 3
-            if (left_s := asked_s + limit_s - boottime_s()) <= 0:
+        """Wait for the answers to a beat, and return the leases that a quorum has kept."""
+        while beat.silent and len(beat.kept()) < len(beat.message.leases):
+            roles = self.roles
+            if not roles:
+                break
+            left_s = asked_s + _limit_of_beat_s(beat, roles) - boottime_s()
+            if left_s <= 0:
                 break
             if boottime_s() >= asked_s + _TICK_S:
                 self._hear_news(follower, 0)
             late_in_s = self._help_during(beat) - boottime_s()
-            if self._sender.listen(beat, max(0.0, min(left_s, late_in_s, _TICK_S))):
+            timeout_s = max(0.0, min(left_s, late_in_s, _TICK_S))
+            if self._sender.listen(beat, timeout_s):
                 self._agent_heard_s = boottime_s()
         return beat.kept()
+
+
+def _limit_of_beat_s(beat: Beat, roles: Sequence[Confirmer]) -> float:
+    """Return how long to wait for the answers to a beat. The role with the shortest grace decides."""
+    bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
+    if beat.has_quorum:
+        # A silent voter could still save some leases, but the other roles must not wait for it.
+        return bounds.patience_s / 2
+    # After lost packets a new beat would only queue behind this one.
+    return 2 * bounds.grace_s / 3
 
 
 def _forget_beaters() -> None:

@@ -34,10 +34,12 @@ class Renewals:
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
 
     def put(self, asked_s: float, answer: Tenure | PolityError) -> None:
+        """Queue an answer for the next `step`. Any thread may call this."""
         self._answers.append((asked_s, answer))
         self._wake()
 
     def step(self) -> Order:
+        """Pass the queued answers to the holder, and return its order."""
         while self._answers:
             asked_s, answer = self._answers.popleft()
             if isinstance(answer, PolityError) or not self._sets_aside(answer):
@@ -54,6 +56,7 @@ class Renewals:
         return renewals
 
     def _sets_aside(self, tenure: Tenure) -> bool:
+        """Return whether the holder must not hear of this tenure, and keep it in `other_tenure` if so."""
         if not self._tolerates(tenure) or self.held.is_held_in(tenure):
             return False
         if self.other_tenure is None or tenure.term > self.other_tenure.term:

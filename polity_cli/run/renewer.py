@@ -47,7 +47,8 @@ class Renewer:
         self._on_answer = on_answer
         self._stopped = Stop(stop)
         self._hurried = Stop(self._stopped)
-        self._asked_s = self._confirmed_s = held.confirmed_s
+        self._asked_s = held.confirmed_s
+        self._confirmed_s = held.confirmed_s
         self._next_query_s = -inf
         """When a lapsed role may use Serf again."""
         self._took_s = took_s
@@ -61,7 +62,6 @@ class Renewer:
         self._hurried.set()
 
     def run(self) -> None:
-        bounds = self._held.job.bounds
         while not self._stopped.is_set():
             self._hurried = Stop(self._stopped)
             self._asked_s = boottime_s()
@@ -70,10 +70,10 @@ class Renewer:
                     if self._stopped.is_set() or not self._goes_on():
                         return
                     tenure = self._ask()
-                pause_s = self._pause_s()
+                pause_s = self._pause_after_answer_s()
                 self._on_answer(self._asked_s, tenure)
             except PolityError as error:
-                pause_s = QUERY_TIMEOUT_S if self._has_lapsed() else min(bounds.check_s, bounds.grace_s / 6)
+                pause_s = self._pause_after_error_s()
                 if not self._stopped.is_set():
                     self._on_answer(self._asked_s, error)
             # Count from the last query, not from its answer: if that was slow, little of the grace is left.
@@ -82,9 +82,11 @@ class Renewer:
             self._hurried.wait(next_s - boottime_s())
 
     def _ask(self) -> Tenure:
+        """Renew the lease, and return the tenure that a quorum then names. Raises PolityError."""
         held = self._held
         bounds = held.job.bounds
         limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
+        # Other holders of this node go first, for as long as the grace leaves room for two confirmations.
         wait_until_s = self._confirmed_s + min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
         with (
             held.session(limit_s, self._stopped) as session,
@@ -117,7 +119,16 @@ class Renewer:
         else:
             raise NoQuorum(f"no quorum has answered; Serf shows {len(alive)} voters alive")
 
-    def _pause_s(self) -> float:
-        """The time until the next confirmation: longer after a slow one, because Serf carries few queries."""
+    def _pause_after_answer_s(self) -> float:
+        """Return the time until the next query: longer after a slow one, because Serf carries few queries."""
         bounds = self._held.job.bounds
-        return max(bounds.check_s, bounds.given_lease_s / 4 if self._took_s >= GOSSIP_TICK_S else 0)
+        if self._took_s < GOSSIP_TICK_S:
+            return bounds.check_s
+        return max(bounds.check_s, bounds.given_lease_s / 4)
+
+    def _pause_after_error_s(self) -> float:
+        """Return the time until the next query, so that several fit into what is left of the grace."""
+        if self._has_lapsed():
+            return QUERY_TIMEOUT_S
+        bounds = self._held.job.bounds
+        return min(bounds.check_s, bounds.grace_s / 6)
