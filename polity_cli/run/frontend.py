@@ -42,5 +42,8 @@ class Frontend:
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         """Report why the run waits or has failed. An urgent report needs a person's attention."""
-        say = self.log().warning if is_urgent else self.log().info
-        say("%s%s", reworded(text), hint and f"; {reworded(hint)}")
+        message = f"{reworded(text)}; {reworded(hint)}" if hint else reworded(text)
+        if is_urgent:
+            self.log().warning("%s", message)
+        else:
+            self.log().info("%s", message)

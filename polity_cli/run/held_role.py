@@ -59,7 +59,7 @@ class HeldRole(NamedTuple):
         self._renew(session, deadline)
         outcome = session.who(self.job.role, deadline=deadline)
         if outcome.tenure is None:
-            raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
+            raise NoQuorum(_silence_in(outcome))
         return outcome.tenure
 
     def use_slot(self, session: Session, deadline: Deadline) -> Tenure:
@@ -71,7 +71,7 @@ class HeldRole(NamedTuple):
         outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
-        why = f"no answer from {', '.join(outcome.silent) or 'a quorum'}"
+        why = _silence_in(outcome)
         if outcome.verdict is Verdict.NO_QUORUM:
             raise NoQuorum(why)
         raise OutcomeUnknown(
@@ -96,7 +96,7 @@ class HeldRole(NamedTuple):
         Other nodes ask this voter before they start their command. Without the record they wait for the
         lease.
         """
-        self.client.note_end(self.node, *self._end)
+        self.client.note_end(self.node, self.job.role, self.tenure.term, self.electorate.polity)
 
     def note_survivors(self) -> None:
         """Record that processes of the command may still run.
@@ -122,7 +122,8 @@ class HeldRole(NamedTuple):
         command has started in this term or will start, so the slot stays free. Raises PolityError if the role
         could not be given back. The run file then still names the role, and this node's voter retries.
         """
-        role, timeout_s = self.job.role, self.job.timeout_s
+        role = self.job.role
+        timeout_s = self.job.timeout_s
         with self.session(min(timeout_s, QUERY_TIMEOUT_S), stop or Stop()) as session:
             try:
                 # The lease must not run out meanwhile, or a take-over would log the command as cut off.
@@ -139,7 +140,7 @@ class HeldRole(NamedTuple):
                     )
             finally:  # afterwards, so that the next holder does not wait for this disk
                 if released:
-                    session.note_end(*self._end)
+                    session.note_end(role, self.tenure.term, self.electorate.polity)
             check_given_back(session, role, outcome)
         with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file
             self.lock.clear()
@@ -148,9 +149,10 @@ class HeldRole(NamedTuple):
     def _renew(self, session: Session, deadline: Deadline) -> None:
         session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
 
-    @property
-    def _end(self) -> tuple[str, int, bytes]:
-        return self.job.role, self.tenure.term, self.electorate.polity
+
+def _silence_in(outcome: Outcome) -> str:
+    voters = ", ".join(outcome.silent) or "a quorum"
+    return f"no answer from {voters}"
 
 
 def check_given_back(session: Session, role: str, outcome: Outcome) -> None:

@@ -61,9 +61,11 @@ class Holder:
         self._node = node
         self._term = term
         self._stop_s = job.bounds.kill_grace_s if stop_s is None else stop_s
-        self._started_s = self._stopped_s = inf
+        self._started_s = inf
+        self._stopped_s = inf
         self._notices: list[Notice] = []
-        self._is_doubtful = self._has_passed_check = False
+        self._is_doubtful = False
+        self._has_passed_check = False
         self._doubts = 0
         self._failed_checks = 0
         """How many health checks in a row have failed."""
@@ -124,11 +126,12 @@ class Holder:
         return min(self.expires_s, self._started_s + self._job.max_runtime_s)
 
     def take_notices(self) -> list[Notice]:
-        notices, self._notices = self._notices, []
+        notices = self._notices
+        self._notices = []
         return notices
 
     def on_start(self, now_s: float) -> None:
-        """The time limit and the start period of the health checks count from here."""
+        """Note the start of the work, from which its time limit and the checks' start period count."""
         self._started_s = now_s
 
     def restart_checks(self, now_s: float, *, is_up: bool) -> None:
@@ -183,7 +186,7 @@ class Holder:
         self.stop(now_s)
 
     def on_deadline(self, now_s: float) -> None:
-        """A watchdog may act on a deadline before it hears of the next deadline."""
+        """Lose the role. A watchdog may act on a deadline before it hears of the next one."""
         silence = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
         self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
 
@@ -204,13 +207,15 @@ class Holder:
         self._is_doubtful = True
 
     def _count_check(self, failure: str, now_s: float) -> None:
-        """These are Docker's rules."""
-        role, check = self._job.role, self._job.health
+        """Count the result of one health check, by Docker's rules."""
+        role = self._job.role
+        check = self._job.health
         assert check is not None
         if not failure:
             if self._failed_checks:
                 self._notices.append(Notice(INFO, f"{role} passes its health check again", self._failed_rows))
-            self._failed_checks, self._has_passed_check = 0, True
+            self._failed_checks = 0
+            self._has_passed_check = True
         elif self._has_passed_check or now_s >= min(now_s, self._started_s) + check.start_period_s:
             self._failed_checks += 1
             if self._failed_checks >= check.retries:

@@ -9,6 +9,7 @@ from polity_cli.run.job import Job
 from polity_cli.voter.run_locks import RunLock
 
 _SIGNALLED = 128
+"""Exit codes from here on say that a signal has ended the run."""
 
 
 class Ended(NamedTuple):
@@ -48,11 +49,13 @@ class Ended(NamedTuple):
             return reasons.timed_out(self.timed_out_s)
         if self.stopped_by and (self.code or not self.lost):  # after a loss, 0 proves no success
             return self.stop_cause or reasons.stopped(self.stopped_by, self.code)
-        if self.has_detached and not (self.code or self.lost):
+        if self.lost:
+            return self.lost
+        if self.code == 0 and self.has_detached:
             return reasons.DETACHED
-        if self.is_endless and not (self.code or self.lost):
+        if self.code == 0 and self.is_endless:
             return reasons.CLOSED
-        return self.lost or reasons.ended_with(self.code)
+        return reasons.ended_with(self.code)
 
     @property
     def has_failed(self) -> bool:
@@ -61,17 +64,23 @@ class Ended(NamedTuple):
     @property
     def own_failure(self) -> str:
         """Why the work has failed by itself, in full; "" if it has not, or was only stopped."""
-        if self.unhealthy or self.lost or self.stopped_by or self.timed_out_s:
+        if self.unhealthy:
             return self.unhealthy
+        if self.lost or self.stopped_by or self.timed_out_s:
+            return ""
         if self.unstarted:
             return self.unstarted if self.code < _SIGNALLED else ""
-        return self.reason if self.code or self.has_detached else ""
+        if self.code or self.has_detached:
+            return self.reason
+        return ""
 
     @property
     def own_code(self) -> int | None:
         """The exit code if the command ended by itself or timed out; otherwise None."""
-        cause, code = reasons.ending_of(self.reason)
-        return code if cause in (reasons.Cause.ENDED, reasons.Cause.TIMED_OUT) else None
+        ending = reasons.ending_of(self.reason)
+        if ending.cause in (reasons.Cause.ENDED, reasons.Cause.TIMED_OUT):
+            return ending.code
+        return None
 
 
 class Work:
