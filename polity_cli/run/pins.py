@@ -56,13 +56,15 @@ def pin_in(session: Session, seat: str, lock: Tenure, deadline: Deadline) -> Pin
         return None
     for entry in session.tenures(lock_of(seat), current=lock, limit=1, deadline=deadline):
         if entry.term == lock.term:
-            return Pin(lock.holder, entry.reason.partition(": ")[2], entry.at)
+            _, _, reason = entry.reason.partition(": ")
+            return Pin(lock.holder, reason, entry.at)
     return Pin(lock.holder)
 
 
 def check_unpinned(session: Session, seat: str, deadline: Deadline) -> None:
     """Raise Pinned if the seat is pinned. Raises PolityError."""
-    if found := pin_of(session, seat, deadline):
+    found = pin_of(session, seat, deadline)
+    if found is not None:
         raise refusal(seat, found)
 
 
@@ -78,20 +80,21 @@ def refusal(seat: str, found: Pin) -> Pinned:
 
 def pin(session: Session, name: str, lock: Tenure, reason: str, deadline: Deadline) -> Outcome:
     """Propose a pin after this tenure of the lock `name`. Raises PolityError."""
-    return _succeed(session, name, lock, f"{PIN}: {reason}" if reason else PIN, deadline, pinned=True)
+    text = f"{PIN}: {reason}" if reason else PIN
+    return _propose_next_term(session, name, lock, text, deadline, pinned=True)
 
 
 def unpin(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
     """Propose the end of a pin. The lock still cannot lapse. Raises PolityError."""
-    return _succeed(session, name, lock, UNPIN, deadline)
+    return _propose_next_term(session, name, lock, UNPIN, deadline)
 
 
 def lease_again(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
     """Propose that the lock can lapse. Only its holder may, once it has a deadline. Raises PolityError."""
-    return _succeed(session, name, lock, LEASED_AGAIN, deadline, leased=True)
+    return _propose_next_term(session, name, lock, LEASED_AGAIN, deadline, leased=True)
 
 
-def _succeed(
+def _propose_next_term(
     session: Session,
     name: str,
     lock: Tenure,
@@ -101,6 +104,7 @@ def _succeed(
     leased: bool = False,
     pinned: bool = False,
 ) -> Outcome:
+    """Transfer the lock from its holder to that same node, provided that its term is still that of `lock`."""
     assert lock.holder is not None
     with session.changing_work_locks():
         return session.transfer(
@@ -126,12 +130,15 @@ def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool
     if queue is None:  # voters of early versions know no queues
         return alive
     holder = session.tenure_of(seat, deadline=deadline).holder
-    left = [place for place in queue.places if confirm and _has_left(session, role, place, deadline)]
-    return alive & {holder, *(place.node for place in queue.places if place not in left)}
+    places = list(queue.places)
+    if confirm:
+        places = [place for place in places if not _has_left(session, role, place, deadline)]
+    standbys = {place.node for place in places}
+    return alive & {holder, *standbys}
 
 
 def _has_left(session: Session, role: str, place: Place, deadline: Deadline) -> bool:
-    """Ask a quorum, because the voter that has listed the place may have missed its end."""
+    """Ask a quorum whether a waiter has left its place, because the voter that lists it may not know."""
     leases = session.place_leases(role, place, deadline=deadline)
     return max(lease.term for lease in leases) == place.ticket + 1
 

@@ -6,7 +6,7 @@ it.
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from typing import cast
+from typing import NamedTuple, cast
 
 from polity_cli.client.client import Client
 from polity_cli.client.seats import seat_name
@@ -26,8 +26,19 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock
 
-_AGENTS_POLL_S, _SLOW_POLL_S = 0.05, 1.0
-"""The service is down meanwhile. But hooks bear one query a second, and a blocked role may wait for hours."""
+_AGENTS_POLL_S = 0.05
+"""Between two attempts to take the lock, during the first lease. The service is down meanwhile."""
+_SLOW_POLL_S = 1.0
+"""Hooks bear one query a second, and a blocked role may wait for hours."""
+
+
+class _Attempt(NamedTuple):
+    """How far a node has come with a lock."""
+
+    own: Tenure | None = None
+    """The tenure that it has won."""
+    awaited: str | None = None
+    """The node on which earlier work may still be, if that is known."""
 
 
 class WorkLock:
@@ -45,22 +56,27 @@ class WorkLock:
 
         No work may be on this node. `on_wait` gets the reason of each wait.
         """
-        name, quick = lock_of(seat), Deadline(self._job.bounds.lease_s)
-        own: Tenure | None = None
+        name = lock_of(seat)
+        first_lease = Deadline(self._job.bounds.lease_s)
+        attempt = _Attempt()
         while not stop.is_set():
             pause_s = _SLOW_POLL_S
             try:
                 with self._session(stop) as session:
-                    if session.has_agent and quick.left_s():
+                    if session.has_agent and first_lease.left_s():
                         pause_s = _AGENTS_POLL_S
-                    if own is None:
-                        own, node = self._win(session, name)
-                    if own is not None:
+                    if attempt.own is None:
+                        attempt = self._win(session, name)
+                    if attempt.own is not None:
+                        own = attempt.own
                         wait = wait_for_runs(session, name, own, ended_up_to=own.term, deadline=_soon())
-                        if not wait.left_s and (held := self._confirm(session, name, own)):
+                        if wait.left_s:
+                            attempt = _Attempt(own, wait.node)
+                        elif held := self._confirm(session, name, own):
                             return held
-                        own, node = own if wait.left_s else None, wait.node
-                on_wait(f"the work may still be on {node or 'another node'}")
+                        else:  # the lock has moved on, and must be won again
+                            attempt = _Attempt(awaited=wait.node)
+                on_wait(f"the work may still be on {attempt.awaited or 'another node'}")
             except PolityError as error:
                 on_wait(str(error))
             stop.wait(pause_s)
@@ -79,13 +95,16 @@ class WorkLock:
         return None
 
     def was_unblocked(self, held: HeldRole, stop: Stop) -> bool:
-        """Whether a person has freed this lock. A take-over skips the next term. Raises PolityError."""
+        """Return whether a person has freed this lock. Raises PolityError."""
         with self._session(stop) as session:
-            now = session.tenure_of(held.job.role, deadline=_soon())
-        is_recalled = (
-            now.term - held.tenure.term in (1, 2) and not entry_of(now, 0, is_chosen=True).is_transfer
-        )
-        return is_recalled or (now.term > held.tenure.term and not held.tenure.is_leased)
+            current = session.tenure_of(held.job.role, deadline=_soon())
+        later_terms = current.term - held.tenure.term
+        if later_terms <= 0:
+            return False
+        if not held.tenure.is_leased:  # no node can have taken it over
+            return True
+        # A recall leaves a vacancy, which a node may have filled. A take-over is a transfer, and skips it.
+        return later_terms <= 2 and not entry_of(current, 0, is_chosen=True).is_transfer
 
     def give_back(self, held: HeldRole, reason: str = WORK_GONE) -> None:
         """Free a lock whose work was seen to be gone. Raises PolityError."""
@@ -126,11 +145,11 @@ class WorkLock:
         with self._client.session(stop, QUERY_TIMEOUT_S) as session, session.changing_work_locks():
             yield session
 
-    def _win(self, session: Session, name: str) -> tuple[Tenure | None, str | None]:
-        """Return a new tenure of this node, or else the node that has the lock."""
+    def _win(self, session: Session, name: str) -> _Attempt:
+        """Try to get a new tenure of the lock. A lock that is pinned to this node keeps its tenure."""
         tenure = session.tenure_of(name, deadline=_soon())
         if tenure.is_pinned and tenure.holder == session.node:
-            return tenure, None
+            return _Attempt(tenure)
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
@@ -138,22 +157,36 @@ class WorkLock:
                 name, session.node, term=tenure.term, anew=True, leased=self._lapses, deadline=_soon()
             )
         else:
-            return None, tenure.holder
-        return outcome.tenure if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED) else None, None
+            return _Attempt(awaited=tenure.holder)
+        if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
+            return _Attempt(outcome.tenure)
+        return _Attempt()
 
     def _has_lapsed(self, session: Session, name: str, tenure: Tenure) -> bool:
+        """Return whether another node's lock needs a lease, and that lease is over."""
         if self._watch.term != tenure.term:
             self._watch = HolderWatch(tenure.term, self._job.bounds)
-        return tenure.is_leased and self._watch.judge(session, name, tenure, _soon()) is HolderState.LAPSED
+        if not tenure.is_leased:
+            return False
+        return self._watch.judge(session, name, tenure, _soon()) is HolderState.LAPSED
 
     def _confirm(self, session: Session, name: str, tenure: Tenure) -> HeldRole | None:
-        job, no_file = self._job._replace(role=name), cast(RunLock, None)
-        held = HeldRole(job, self._client, session.node, tenure, session.electorate(), no_file, boottime_s())
-        return held if held.is_held_in(held.confirm(session, _soon())) else None
+        """Record a lease, and have a quorum confirm the lock. Returns None if the tenure is over."""
+        held = HeldRole(
+            job=self._job._replace(role=name),
+            client=self._client,
+            node=session.node,
+            tenure=tenure,
+            electorate=session.electorate(),
+            lock=cast(RunLock, None),  # a work lock has no run file
+            confirmed_s=boottime_s(),
+        )
+        current = held.confirm(session, _soon())
+        return held if held.is_held_in(current) else None
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
-    """Whether the holder of this tenure has outwaited the work of all other nodes. Raises NoQuorum.
+    """Return whether the holder of this tenure has outwaited the work of all other nodes. Raises NoQuorum.
 
     A pin and its end begin new terms under the running work, so the lease may be of an earlier term.
     """
@@ -165,28 +198,38 @@ def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> 
 
 
 def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline) -> str | None:
-    """The node whose work keeps others from starting, by this tenure of the lock `name`. Raises NoQuorum."""
+    """Return the node whose work keeps others from starting in this tenure of a lock. Raises NoQuorum."""
     if lock.holder is not None and not lock.is_leased:
         return lock.holder
     vacancy = lock if lock.is_vacant else lock.emptied(b"")
     wait = wait_for_runs(session, name, vacancy, ended_up_to=0, deadline=deadline)
-    return (wait.node or lock.holder) if wait.left_s else None
+    if not wait.left_s:
+        return None
+    return wait.node or lock.holder
 
 
 def strays(session: Session, roles: Collection[str], deadline: Deadline) -> Iterator[tuple[str, str]]:
-    """Each role and node whose supervisor says that it cannot end the work, even without the lock."""
-    for role, notes in unfit_by_role(session, roles, deadline).items() if roles else ():
-        yield from ((role, node) for node, why in notes.items() if why.startswith(STILL_HERE))
+    """Yield each role and node whose supervisor says that it cannot end the work, even without the lock."""
+    if not roles:
+        return
+    for role, notes in unfit_by_role(session, roles, deadline).items():
+        for node, why in notes.items():
+            if why.startswith(STILL_HERE):
+                yield role, node
 
 
 def blocking(session: Session, seat: str, deadline: Deadline) -> Tenure | None:
-    """The tenure of the seat's lock, unless it is free or its holder is at work. Raises PolityError."""
-    lock = session.tenure_of(lock_of(seat), deadline=deadline)
-    if lock.is_vacant or not node_with_work(session, lock_of(seat), lock, deadline):
+    """Return the tenure of the seat's lock, unless that is free or its holder works. Raises PolityError."""
+    name = lock_of(seat)
+    lock = session.tenure_of(name, deadline=deadline)
+    if lock.is_vacant or not node_with_work(session, name, lock, deadline):
         return None
     role = session.tenure_of(session.name_of(seat, deadline=deadline), deadline=deadline)
-    is_renewed = any(it.left_s and it.term == role.term for it in session.leases(seat, deadline=deadline))
-    return None if role.holder == lock.holder and is_renewed else lock
+    leases = session.leases(seat, deadline=deadline)
+    is_renewed = any(lease.left_s and lease.term == role.term for lease in leases)
+    if role.holder == lock.holder and is_renewed:
+        return None
+    return lock
 
 
 def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
