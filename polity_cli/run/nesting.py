@@ -14,23 +14,29 @@ from polity_cli.voter.run_locks import has_command, has_runner
 
 
 def enclosing_run() -> tuple[str, int] | None:
-    """Its role and term. A command of `polity watch` has the same variables, and POLITY_HOLDER too."""
-    role, term = os.environ.get("POLITY_ROLE", ""), os.environ.get("POLITY_TERM", "")
-    return (role, int(term)) if term.isdecimal() and "POLITY_HOLDER" not in os.environ else None
+    """Return the role and the term of the run that has started this process, by the environment."""
+    if "POLITY_HOLDER" in os.environ:  # a command of `polity watch` has the other variables too
+        return None
+    term = os.environ.get("POLITY_TERM", "")
+    if not term.isdecimal():
+        return None
+    return os.environ.get("POLITY_ROLE", ""), int(term)
 
 
 def is_inside_run(session: Session, deadline: Deadline) -> bool:
-    """Whether that run still works on this node. Raises NoQuorum, SerfError.
+    """Return whether the enclosing run still works on this node. Raises NoQuorum, SerfError.
 
     Its variables may have been copied. The role's lock alone proves nothing either: a run has the lock before
     and after its term, when no drain waits for it.
     """
-    if (run := enclosing_run()) is None:
+    run = enclosing_run()
+    if run is None:
         return False
-    (role, term), here, agent = run, (session.namespace, session.node), own_address(session)
-    if has_command(*here, role, term, agent=agent):
+    role, term = run
+    agent = own_address(session)
+    if has_command(session.namespace, session.node, role, term, agent=agent):
         return True
-    if not has_runner(*here, role, agent=agent):
+    if not has_runner(session.namespace, session.node, role, agent=agent):
         return False
     # A run of an earlier version does not show its command. But a drain also waits while it has its role.
     tenure = session.tenure_of(role, deadline=deadline)

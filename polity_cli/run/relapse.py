@@ -13,9 +13,10 @@ from polity_cli.errors import Busy
 from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline, backoff_s
 
-_FIRST_S, _LONGEST_S = 5.0, 60.0
-"""From one start to the next. The first outlasts a restart by systemd, and a repaired service is
-back after the longest."""
+_FIRST_S = 5.0
+"""From one start to the next. It outlasts a restart by systemd."""
+_LONGEST_S = 60.0
+"""A repaired service is back after this time."""
 _EVERYWHERE = 6
 """After so many unhealthy runs, a node that has not tried yet waits too, or a large cluster would race."""
 _ENTRIES = 4 * _EVERYWHERE
@@ -23,16 +24,17 @@ _ENTRIES = 4 * _EVERYWHERE
 
 
 def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
-    """How long this node leaves a vacant seat alone, and why; None if it does not. Raises NoQuorum."""
+    """Return how long this node leaves a vacant seat alone, and why, or else None. Raises NoQuorum."""
     log = session.tenures(role, current=vacancy, limit=_ENTRIES, deadline=Deadline(job.query_timeout_s))
-    if not (left_s := pause_s(log, session.node, time())):
+    left_s = pause_s(log, session.node, time())
+    if not left_s:
         return None
     why = f"its last runs were unhealthy, so the next one starts in {left_s:.0f} s"
     return left_s, Busy(why, hint="`polity log` shows the causes")
 
 
 def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
-    """The pause of `node` at the time `now`, by a log that ends with a vacancy.
+    """Return the pause of `node` at the time `now`, by a log that ends with a vacancy.
 
     The pause counts from the start of the last run, so a service that has worked for a while loses no time.
     """
@@ -41,7 +43,11 @@ def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
         return 0.0
     terms = {end.term - 1 for end in spell}
     runs = [entry for entry in log if entry.term in terms]
-    if not runs or (len(spell) < _EVERYWHERE and all(run.holder != node for run in runs)):
+    if not runs:
+        return 0.0
+    has_tried = any(run.holder == node for run in runs)
+    if not has_tried and len(spell) < _EVERYWHERE:
         return 0.0
     whole_s = backoff_s(len(spell) - 1, _FIRST_S, _LONGEST_S)
-    return min(max(0.0, runs[0].at + whole_s - now), whole_s)  # the voters' clocks may be ahead
+    left_s = max(0.0, runs[0].at + whole_s - now)
+    return min(left_s, whole_s)  # the voters' clocks may be ahead

@@ -36,12 +36,14 @@ class LastGoodSettings:
             if has_worked:
                 check_reload(self._client.settings, new, "`polity run`", _SERF_LIMIT_S)
         except PolityError as error:
-            if str(error) != self._reported:
-                self._frontend.report(
-                    f"keeping the old configuration: {error}", hint=error.hint, is_urgent=True
-                )
-            self._reported = str(error)
-        else:
-            if self._reported:
-                self._frontend.report("the configuration is usable again")
-            self._client.settings, self._reported = new, ""
+            self._report_once(error)
+            return
+        if self._reported:
+            self._frontend.report("the configuration is usable again")
+        self._client.settings = new
+        self._reported = ""
+
+    def _report_once(self, error: PolityError) -> None:
+        if str(error) != self._reported:
+            self._frontend.report(f"keeping the old configuration: {error}", hint=error.hint, is_urgent=True)
+        self._reported = str(error)

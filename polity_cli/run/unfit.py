@@ -12,7 +12,6 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.places import RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, Tenure
-from polity_cli.consensus.uses import Kind
 from polity_cli.errors import NoQuorum, NotFounded, PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
@@ -20,7 +19,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import PLACE_S
 from polity_cli.run.reasons import DRAINED
 from polity_cli.run.seats import LONGEST_SLEEP_S
-from polity_cli.run.use import use_of
+from polity_cli.run.use import is_service
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -33,49 +32,78 @@ class UnfitStandby:
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
-        self._noted: tuple[str, UnfitNote] | None = None
+        self._role = ""
+        self._note: UnfitNote | None = None
+        """What the voters may still show for `_role`."""
         self._ticket = 0
-        self._look_at_s = self._renew_at_s = -inf
+        self._look_at_s = -inf
+        self._renew_at_s = -inf
 
     @property
     def is_noted(self) -> bool:
-        return self._noted is not None
+        return self._note is not None
 
     def on_unfit(self, session: Session, job: Job, why: str) -> None:
-        """Call this after each failure of `only_if`, and with DRAINED. Raises SerfError, LedgerError."""
-        if self._noted is not None and (self._noted[1].why == DRAINED) != (why == DRAINED):
-            self._look_at_s = self._renew_at_s = -inf  # a rolling reboot waits for this change
+        """Pass on what was transferred to this node, and renew the note, as far as that is due.
+
+        Call this after each failure of `only_if`, and with DRAINED. Raises SerfError, LedgerError.
+        """
+        if self._has_drain_changed(why):
+            self._make_due()  # a rolling reboot waits for this change
         if not job.wait or monotonic() < self._look_at_s:
             return
         self._look_at_s = monotonic() + LONGEST_SLEEP_S
-        use, deadline = use_of(job), Deadline(QUERY_TIMEOUT_S)
-        is_service = use is not None and use.kind is Kind.SERVICE
         with suppress(NoQuorum, NotFounded):
-            for seat in seat_names(session, job.role, job.seats, deadline) if job.seats > 1 else [job.role]:
-                if tenure := _transferred_here(session, seat, deadline, is_service=is_service):
-                    self._pass_on(session, seat, tenure, why)
-            if is_service and monotonic() >= self._renew_at_s:
-                self._ticket = RoleQueue(last_ticket=self._ticket).next_ticket(time())
-                self._noted = job.role, UnfitNote(session.node, why, self._ticket)
-                session.renew_place(*self._noted, PLACE_S, deadline=Deadline(ANSWER_S))
+            self._pass_on_seats(session, job, why)
+            if is_service(job) and monotonic() >= self._renew_at_s:
+                note = self._new_note(session, job.role, why)
+                session.renew_place(job.role, note, PLACE_S, deadline=Deadline(ANSWER_S))
                 self._renew_at_s = monotonic() + _RENEW_S
 
     def withdraw(self, session: Session) -> None:
-        """The run is fit, or ends. If the voters do not hear that, the note lapses."""
-        noted, self._noted = self._noted, None
-        self._look_at_s = self._renew_at_s = -inf
-        if noted is not None:
+        """Take the note back, because the run is fit, or ends. If the voters do not hear that, it lapses."""
+        note = self._note
+        self._note = None
+        self._make_due()
+        if note is not None:
             with suppress(PolityError):
-                session.renew_place(*noted, 0, deadline=Deadline(ANSWER_S))
+                session.renew_place(self._role, note, 0, deadline=Deadline(ANSWER_S))
 
     def withdraw_earlier(self, session: Session, role: str) -> None:
         """Withdraw a note that a process on this node may have left when it died."""
-        self._ticket = RoleQueue(last_ticket=self._ticket).next_ticket(time())
-        self._noted = role, UnfitNote(session.node, "", self._ticket)
+        self._new_note(session, role, "")
         self.withdraw(session)
 
+    def _has_drain_changed(self, why: str) -> bool:
+        """Return whether a drain has begun or ended since the latest note."""
+        if self._note is None:
+            return False
+        was_drained = self._note.why == DRAINED
+        is_drained = why == DRAINED
+        return is_drained != was_drained
+
+    def _make_due(self) -> None:
+        self._look_at_s = -inf
+        self._renew_at_s = -inf
+
+    def _new_note(self, session: Session, role: str, why: str) -> UnfitNote:
+        """Make and remember a note that replaces all earlier notes of this node."""
+        self._ticket = RoleQueue(last_ticket=self._ticket).next_ticket(time())
+        self._role = role
+        self._note = UnfitNote(session.node, why, self._ticket)
+        return self._note
+
+    def _pass_on_seats(self, session: Session, job: Job, why: str) -> None:
+        """Give back each seat that was transferred to this node, and would have no work here."""
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        seats = seat_names(session, job.role, job.seats, deadline) if job.seats > 1 else [job.role]
+        for seat in seats:
+            tenure = _transferred_here(session, seat, deadline, needs_run=is_service(job))
+            if tenure is not None:
+                self._pass_on(session, seat, tenure, why)
+
     def _pass_on(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
-        """The role is not released, so the next holder still waits for the command of the previous holder."""
+        """Give a seat back without a release, so that the next holder still waits for earlier commands."""
         outcome = session.recall(
             seat,
             holder=session.node,
@@ -88,13 +116,23 @@ class UnfitStandby:
             self._frontend.report(text, is_urgent=True)
 
 
-def _transferred_here(session: Session, seat: str, deadline: Deadline, *, is_service: bool) -> Tenure | None:
-    """The tenure in which this node got the role of a run by a transfer, unless a run here has started."""
-    hint = queue_of(session, seat, deadline=deadline) if has_local_queues(session, deadline) else None
-    if hint is not None and hint.tenure.holder != session.node:
-        return None
+def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_run: bool) -> Tenure | None:
+    """Return the tenure in which this node got the role of a run by a transfer, unless a run has started.
+
+    Without `needs_run`, only a role that was taken from a run counts.
+    """
+    if has_local_queues(session, deadline):
+        hint = queue_of(session, seat, deadline=deadline)
+        if hint is not None and hint.tenure.holder != session.node:
+            return None
     tenure = session.tenure_of(seat, deadline=deadline)
-    needs_run = is_service or tenure.after[ID_BYTES:].startswith(LEASED)
-    is_given = entry_of(tenure, 0, is_chosen=True).is_transfer and not tenure.is_of_a_run
-    is_stranded = tenure.holder == session.node and is_given and needs_run
-    return tenure if is_stranded and not is_run_here(session, seat, tenure, deadline) else None
+    if tenure.holder != session.node or tenure.is_of_a_run:
+        return None
+    if not entry_of(tenure, 0, is_chosen=True).is_transfer:
+        return None
+    was_of_a_run = tenure.after[ID_BYTES:].startswith(LEASED)
+    if not (needs_run or was_of_a_run):
+        return None
+    if is_run_here(session, seat, tenure, deadline):
+        return None
+    return tenure

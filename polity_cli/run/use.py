@@ -14,16 +14,18 @@ from polity_cli.system.log import logger
 
 
 def use_of(job: Job) -> RoleUse | None:
-    """None for a lock with one seat, which is what a role without a record is taken for.
+    """Return what the job's role is for. None is a lock with one seat, as is any role without a record.
 
     A block that waits is a lock too, unless it says otherwise: most blocks guard a short piece of work.
     """
     if job.slot:
         line = " ".join(job.line.split())
-        return RoleUse(Kind.JOB, line=line, zone=line and zone_name())
+        zone = zone_name() if line else ""
+        return RoleUse(Kind.JOB, line=line, zone=zone)
     if job.is_block:
         return RoleUse(Kind.SERVICE, job.seats) if job.is_service else None
-    if job.wait and job.wait_for_s == inf and job.takes_over and not job.keep:
+    waits_for_ever = job.wait and job.wait_for_s == inf
+    if waits_for_ever and job.takes_over and not job.keep:
         return RoleUse(Kind.SERVICE, job.seats)
     return RoleUse(Kind.LOCK, job.seats) if job.seats > 1 else None
 
@@ -35,16 +37,21 @@ def is_service(job: Job) -> bool:
 
 def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:
     """Record a job or a service whose role a node holds without a run, because no run may ever win it."""
-    is_locked_out = job.seats == 1 and not (job.keep or tenure.is_vacant or tenure.is_of_a_run)
-    return is_locked_out and record_use(session, job.role, job, tenure, QUERY_TIMEOUT_S)
+    if job.seats != 1 or job.keep:
+        return False
+    if tenure.is_vacant or tenure.is_of_a_run:
+        return False
+    return record_use(session, job.role, job, tenure, QUERY_TIMEOUT_S)
 
 
 def record_use(session: Session, role: str, job: Job, won: Tenure, limit_s: float) -> bool:
-    """The work matters more than its record, so a failure is left to the next run, and returns False."""
-    if use := use_of(job):
-        try:
-            uses.record(session, role, use, won, Deadline(limit_s))
-        except PolityError as error:
-            logger.debug("%s is not recorded as a %s: %s", role, use.kind, error)
-            return False
+    """Record what the role is for. Returns False after a failure, which is left to the next run."""
+    use = use_of(job)
+    if use is None:
+        return True
+    try:
+        uses.record(session, role, use, won, Deadline(limit_s))
+    except PolityError as error:  # the work matters more than its record
+        logger.debug("%s: goes on without its record as a %s: %s", role, use.kind, error)
+        return False
     return True
