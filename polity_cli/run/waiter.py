@@ -19,7 +19,7 @@ from polity_cli.client.role_names import answered
 from polity_cli.client.seats import all_held, note_on_quorum, seats_to_stand_for
 from polity_cli.client.session import Session
 from polity_cli.config.fitness import cause_of
-from polity_cli.consensus.places import RoleQueue
+from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
     Busy,
@@ -48,21 +48,28 @@ from polity_cli.system.clock import Deadline, backoff_s
 
 _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum unless it sees renewals, in case its voter has missed a change."""
-_RARELY_S, _RARELY_JITTER_S = 55.0, 20.0
+_RARELY_S = 55.0
 """How often a waiter renews its place, and asks a quorum at least: a ledger rewrites what is a minute old."""
+_RARELY_JITTER_S = 20.0
+"""Half of this at most is taken off, so that the waiters of a role do not renew together."""
 _FIRST_RETRY_S = 0.05
 """Other voters end a lease a moment later than this node's, and an ended run soon releases its lock."""
 _LAST_TRY_S = 3.0
 """Enough for an operation by hooks, which a run may still finish when its wait is over."""
-_LONGEST_PAUSE_S, _AGENTS_PAUSE_S = 60.0, 15.0
-"""Unanswered questions pile up at hooks, but not at agents."""
+_LONGEST_PAUSE_S = 60.0
+"""Between two attempts without a quorum. Unanswered questions pile up at hooks."""
+_AGENTS_PAUSE_S = 15.0
+"""The same on a node with an agent, where no questions pile up."""
 _NODES_PER_PAUSE = 10
 """A run that knows no queue may have a rival on each node. Its longest pause grows with so many nodes."""
 _REFUSALS = LostElection | Busy
+"""A seat is taken."""
+_SILENCES = NoQuorum | OutcomeUnknown
+"""Too few voters have answered."""
 
 
 class Waiter:
-    """Waits between the attempts of one run, unless the user stops the run."""
+    """Waits between the attempts of one run, unless the user stops the run. All times are by `monotonic`."""
 
     def __init__(self, job: Job, client: Client, frontend: Frontend) -> None:
         self._job = job
@@ -83,7 +90,16 @@ class Waiter:
         self._slot_lock: SlotLock | None = None
         self._why: PolityError | None = None
         """Why this run does not have the role; None before its first attempt."""
-        self._asked_s = self._failed_s = self._pause_until_s = self._look_at_s = self._fit_s = -inf
+        self._asked_s = -inf
+        """When a quorum last said who holds the seats."""
+        self._fit_s = -inf
+        """When the node was last found fit."""
+        self._pause_until_s = -inf
+        """Until then `sleep` ignores news."""
+        self._look_at_s = -inf
+        """Until then `sleep` waits for news."""
+        self._failed_s = -inf
+        """While backing off: when no quorum has answered."""
         self._failures = 0
         """How often in a row no quorum has answered."""
         self._reachable: tuple[frozenset[str], bool] | None = None
@@ -101,7 +117,9 @@ class Waiter:
     @property
     def is_asked(self) -> bool:
         """Whether a drain asks this run for a sign of life."""
-        return self._place is not None and self._seats is not None and self._place.is_asked(self._seats.queue)
+        if self._place is None or self._seats is None:
+            return False
+        return self._place.is_asked(self._seats.queue)
 
     @property
     def why(self) -> PolityError | None:
@@ -114,18 +132,20 @@ class Waiter:
         return monotonic() < self._limit_s
 
     def may_try_next_seat(self, why: PolityError) -> bool:
-        """Whether this error refuses only one of several seats."""
+        """Return whether this error refuses only one of several seats."""
         return self._job.seats > 1 and self._seat > 0 and isinstance(why, _REFUSALS)
 
     def limited(self, timeout_s: float) -> float:
-        """A time limit that ends soon after the job's wait."""
+        """Shorten a time limit, so that it ends soon after the job's wait."""
         return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
         """Wait until the other commands of this node let this run ask, or the job may wait no longer."""
+        if session.has_agent and self._job.wait:
+            caller = Caller.HURRIED  # a take-over must not wait
         return admitted(
             session,
-            Caller.HURRIED if session.has_agent and self._job.wait else caller,  # a take-over must not wait
+            caller,
             self.limited(self._job.timeout_s),
             wait_s=self._limit_s - monotonic(),
             # The first job that cron starts cannot see the others yet.
@@ -142,55 +162,43 @@ class Waiter:
         """
         if self._seats is not None and self._seat and not self._failures:
             self._seats.note_quorum(session.answer_s)
-        self._seat, self._node, check_fit = 0, session.node, cache(check_fit)
+        self._seat = 0
+        self._node = session.node
+        check_fit = cache(check_fit)  # `only_if` runs once for each attempt
         if self._seats is None:
             check_fit()
-            self._job, self._seats = job, Seats(session, job)
-        if self._place is not None and self._place.place.priority != priority and not self._failures:
-            self._place.leave(session)
-            self._place.close()
-            self._join_queue(session, self._seats, priority)
-        if not self._backs_off(session, self._seats) and (
-            seat := self._look(session, self._seats, priority, check_fit)
-        ):
+            self._seats = Seats(session, job)
+            self._job = job
+        self._follow_priority(session, self._seats, priority)
+        if self._backs_off(session, self._seats):
+            return 0
+        seat = self._look(session, self._seats, priority, check_fit)
+        if seat:
             check_fit()
             self._seat = seat
-        return self._seat
+        return seat
 
     def after_failure(
         self, why: PolityError, tenure: Tenure | None = None, *, has_role: bool = False
     ) -> None:
         """Report the error of an attempt, in which a quorum may have named a `tenure`; plan the next one."""
-        job, now_s = self._job, monotonic()
         self._why = why
-        if job.wait or not (isinstance(why, HolderInDoubt) or self.may_try_next_seat(why)):
+        is_intermediate = isinstance(why, HolderInDoubt) or self.may_try_next_seat(why)
+        if self._job.wait or not is_intermediate:
             self._report(why)
-        if has_role or self._seats is None or not isinstance(why, _REFUSALS | NoQuorum | OutcomeUnknown):
-            pause_s = max(job.bounds.check_s, DOUBT_S if isinstance(why, NotFit) else 0)
-            pause_s = min(pause_s, LONGEST_SLEEP_S) if isinstance(why, Drained | Paused) else pause_s
-            self._pause_until_s = min(
-                now_s + pause_s * random.uniform(0.5, 1.0), inf if has_role else self._limit_s
-            )
-        elif not isinstance(why, _REFUSALS):
-            self._failures, self._failed_s, self._reachable = self._failures + 1, now_s, None
-            self._jitter = random.uniform(0.5, 1.0)
-            self._seats.is_outdated |= self._seats.has_position
+        if has_role or self._seats is None:
+            self._plan_pause(why, has_role=has_role)
+        elif isinstance(why, _REFUSALS):
+            self._note_refusal(self._seats, why, tenure)
+        elif isinstance(why, _SILENCES):
+            self._note_silence(self._seats)
         else:
-            seat, slowness = self._seats.all[self._seat - 1], self._seats.slowness
-            self._failures, self._asked_s = 0, now_s if job.wait else -inf
-            if tenure is not None:
-                seat.note(tenure)
-            if job.wait and self._seats.queue is None and job.seats == 1:  # no hint will say when to stand
-                seat.not_before_s = now_s + self._jitter * max(job.bounds.check_s, DOUBT_S) * slowness
-            elif job.wait:  # the pause doubles while the seat seems open
-                most_s = min(max(DOUBT_S, job.bounds.check_s), _ASK_QUORUM_S) * slowness
-                seat.not_before_s = now_s + min(max(_FIRST_RETRY_S, now_s - seat.open_since_s), most_s)
-            seat.doubted_s = now_s if isinstance(why, HolderInDoubt) and not job.wait else -inf
-            seat.is_refused = not job.wait and not seat.is_in_doubt
+            self._plan_pause(why, has_role=False)
 
     def sleep(self, *, has_role: bool = False) -> None:
         """Sleep until there is a reason to look again. Raises SlotTaken if another run waits in its place."""
-        look_at_s, self._look_at_s = min(self._look_at_s, self._limit_s), -inf
+        look_at_s = min(self._look_at_s, self._limit_s)
+        self._look_at_s = -inf
         if max(look_at_s, self._pause_until_s) <= monotonic():
             return
         self._exit_if_superseded(has_role)
@@ -226,125 +234,242 @@ class Waiter:
             self._frontend.report(text, hint=hint, is_urgent=bool(hint))
         self._last_topic = topic
 
-    def _await_news(self, seats: Seats, timeout_s: float) -> None:
-        if self._follower is None:
-            place = None if self._place is None else self._place.place
-            self._follower = self._client.follow(
-                self._node, seats.names, self._frontend.stop, with_queue=True, place=place
-            )
-        is_shadowed = self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue)
-        if seats.is_local and (is_shadowed or self._follower.is_blind):  # news may not reach this run
-            timeout_s = min(timeout_s, LOOK_S)
-        until_s, is_urgent = monotonic() + timeout_s, seats.is_local and not seats.position.ahead
-        wake_s = until_s
-        while terms := self._follower.wait(wake_s - monotonic(), is_urgent=is_urgent):
-            seats.is_served = self._follower.is_served
-            if seats.hear(terms):
-                # News from a hook reach all waiters of a node, and too many would ask the voters.
-                is_first_here = self._place is not None and not seats.position.here
-                seats.is_outdated |= (seats.is_served or is_first_here) and seats.queue is not None
-                return
-            wake_s = min(until_s, seats.unfilled_at_s())
+    # After a failed attempt
 
-    def _stop_following(self) -> None:
-        for part in (self._place, self._follower):
-            if part is not None:
-                part.close()
-        self._place = self._heir = self._follower = self._seats = None
+    def _plan_pause(self, why: PolityError, *, has_role: bool) -> None:
+        """Have `sleep` pause, because no news will say when another attempt is worthwhile."""
+        pause_s = self._job.bounds.check_s
+        if isinstance(why, NotFit):
+            pause_s = max(pause_s, DOUBT_S)
+        if isinstance(why, Drained | Paused):
+            pause_s = min(pause_s, LONGEST_SLEEP_S)
+        self._pause_until_s = monotonic() + pause_s * random.uniform(0.5, 1.0)
+        if not has_role:
+            self._pause_until_s = min(self._pause_until_s, self._limit_s)
 
-    def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
-        """Do what is due, until a seat is due or nothing is. Returns that seat's number, or 0."""
-        job, has_arrived = self._job, self._why is None
-        while not self._frontend.stop.is_set():
-            try:
-                if job.wait or any(seat.is_in_doubt for seat in seats.all):
-                    seats.update(session, None if self._place is None else self._place.place)
-            except (NotFounded, NoQuorum) as error:
-                if isinstance(error, NoQuorum) and not (has_arrived and job.seats == 1):
-                    raise
-                return 1  # the election founds the polity, or reports what is missing
-            if job.seats > 1 and self._why is None:
-                self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
-            seats.locate(session)
-            due_s, seat = seats.next_opening(session, self._asked_s)
-            now_s = monotonic()
-            renew_at_s = inf if self._place is None else self._place.renew_at_s(self._rarely_s, seats.queue)
-            if job.wait and self._place is None and (priority or not has_arrived or now_s < due_s):
-                self._join_queue(session, seats, priority)
-            elif now_s >= due_s:
-                if not self._pauses_for_health(session, seats.all[seat - 1]):
-                    return seat
-            elif now_s >= (ask_at_s := self._ask_at_s(session, seats)):
-                self._ask_quorum(session, seats)
-                self._check_limit()
-            elif not job.wait and not any(seat.is_in_doubt for seat in seats.all):
-                raise all_held(session, seats.as_last_held(), takes_over=job.takes_over)
-            elif self._place is not None and now_s >= min(renew_at_s, self._fit_s + LONGEST_SLEEP_S):
-                check_fit()
-                self._fit_s = monotonic()
-                if now_s >= renew_at_s:
-                    self._renew(session, self._place, seats)
-            elif not self._gives_way(session, seats):
-                count_at_s = inf if self._heir is None else self._heir.wake_at_s
-                self._look_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.look_at_s())
-                break
-        return 0
+    def _note_silence(self, seats: Seats) -> None:
+        """Begin to back off, or go on with that (`_backs_off`)."""
+        self._failures += 1
+        self._failed_s = monotonic()
+        self._reachable = None
+        self._jitter = random.uniform(0.5, 1.0)
+        if seats.has_position:
+            seats.is_outdated = True
 
-    def _gives_way(self, session: Session, seats: Seats) -> bool:
-        """Go to the end of the queue if that spreads the holder's services (`spread.py`), and say so."""
-        if self._heir is None or self._place is None or seats.queue is None:
-            return False
-        if not self._heir.should_step_back(session, seats):
-            return False
-        if self._follower is not None:  # the agent knows the old place
-            self._follower.close()
-            self._follower = None
-        self._place.step_back(seats.queue)
-        self._renew(session, self._place, seats)
-        self._place.wake_others(session)
-        seats.is_outdated = True
-        return True
+    def _note_refusal(self, seats: Seats, why: PolityError, tenure: Tenure | None) -> None:
+        """Close the seat of the attempt: for a while if the run waits, or if the holder is in doubt."""
+        now_s = monotonic()
+        seat = seats.all[self._seat - 1]
+        self._failures = 0
+        if tenure is not None:
+            seat.note(tenure)
+        if self._job.wait:
+            self._asked_s = now_s
+            seat.not_before_s = now_s + self._pause_after_refusal_s(seats, now_s - seat.open_since_s)
+            seat.doubted_s = -inf
+            seat.is_refused = False
+        else:
+            self._asked_s = -inf
+            seat.doubted_s = now_s if isinstance(why, HolderInDoubt) else -inf
+            seat.is_refused = not seat.is_in_doubt
 
-    def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
-        """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
-        job, tenure = self._job, seat.tenure
-        is_service = bool(job.health or job.unit) and job.wait and not job.slot
-        if not (is_service and tenure and tenure.term and tenure.is_vacant and seat.paused_until_s is None):
-            return False
-        with self.admitted(session, Caller.OTHER):
-            pause_s, self._why = pause_before(session, job, seat.role, tenure) or (0.0, self._why)
-        seat.paused_until_s = monotonic() + pause_s
-        if pause_s and self._why:
-            self._report(self._why)
-        return pause_s > 0
+    def _pause_after_refusal_s(self, seats: Seats, open_s: float) -> float:
+        """Return how long to leave a seat alone that has seemed open for `open_s`."""
+        usual_s = max(self._job.bounds.check_s, DOUBT_S)
+        if seats.queue is None and self._job.seats == 1:  # no hint will say when to stand
+            return self._jitter * usual_s * seats.slowness
+        # The pause doubles while the seat seems open.
+        longest_s = min(usual_s, _ASK_QUORUM_S) * seats.slowness
+        return min(max(_FIRST_RETRY_S, open_s), longest_s)
 
     def _backs_off(self, session: Session, seats: Seats) -> bool:
-        """Pause twice as long after each failure, but not after a voter or this node's agent is back."""
+        """Return whether to pause, because no quorum has answered. Raises the error at the end of the wait.
+
+        The pause doubles with each failure. It ends when a voter or this node's agent is back.
+        """
         if self._failed_s == -inf:
             return False
-        bounds, has_agent = self._job.bounds, session.has_agent
+        has_agent = session.has_agent
         alive = [node for node in session.members() if node.status == "alive"]
         voters = frozenset(node.name for node in alive if node.votes)
-        were_alive, had_agent = self._reachable or (voters, has_agent)
-        self._reachable = voters, has_agent
+        earlier_voters, had_agent = self._reachable or (voters, has_agent)
+        self._reachable = (voters, has_agent)
+        is_voter_back = bool(voters - earlier_voters)
         if has_agent and not had_agent:
             self._failures = 0  # the other agents may be starting too
         seats.locate(session)
         crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
-        longest_s = crowd * min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S) if has_agent else inf
-        pause_s = backoff_s(self._failures, bounds.check_s * seats.slowness, min(longest_s, _LONGEST_PAUSE_S))
-        until_s = self._failed_s + self._jitter * pause_s
-        if not self._failures or not voters <= were_alive or monotonic() >= until_s:
+        until_s = self._failed_s + self._jitter * self._backoff_s(seats, crowd, has_agent=has_agent)
+        if not self._failures or is_voter_back or monotonic() >= until_s:
             self._failed_s = -inf
             return False
         self._check_limit()
         self._look_at_s = min(until_s, monotonic() + min(LOOK_S * crowd, LONGEST_SLEEP_S))
         return True
 
-    def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
+    def _backoff_s(self, seats: Seats, crowd: float, *, has_agent: bool) -> float:
+        """Return the pause after the failures so far. `crowd` grows with the number of rivals."""
+        bounds = self._job.bounds
+        longest_s = _LONGEST_PAUSE_S
+        if has_agent:
+            alone_s = min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S)
+            longest_s = min(crowd * alone_s, longest_s)
+        return backoff_s(self._failures, bounds.check_s * seats.slowness, longest_s)
+
+    # Sleeping
+
+    def _await_news(self, seats: Seats, timeout_s: float) -> None:
+        """Sleep until there is news that concerns this run, but for `timeout_s` at most."""
+        follower = self._follow(seats)
+        if self._may_miss_news(seats, follower):
+            timeout_s = min(timeout_s, LOOK_S)
+        is_urgent = seats.is_local and not seats.position.ahead
+        until_s = monotonic() + timeout_s
+        wake_s = until_s
+        while terms := follower.wait(wake_s - monotonic(), is_urgent=is_urgent):
+            seats.is_served = follower.is_served
+            if seats.hear(terms):
+                # News from a hook reach all waiters of a node, and too many would ask the voters.
+                is_first_here = self._place is not None and not seats.position.here
+                if seats.queue is not None and (seats.is_served or is_first_here):
+                    seats.is_outdated = True
+                return
+            wake_s = min(until_s, seats.unfilled_at_s())
+
+    def _follow(self, seats: Seats) -> Follower:
+        """Return the source of news about the seats, which is opened at the first call."""
+        if self._follower is None:
+            self._follower = self._client.follow(
+                self._node, seats.names, self._frontend.stop, with_queue=True, place=self._own_place
+            )
+        return self._follower
+
+    def _close_follower(self) -> None:
         if self._follower is not None:
             self._follower.close()
-        self._follower, self._fit_s = None, monotonic()
+            self._follower = None
+
+    def _may_miss_news(self, seats: Seats, follower: Follower) -> bool:
+        """Return whether the news of this node's voter may fail to reach this run."""
+        if not seats.is_local:
+            return False
+        if self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue):
+            return True
+        return follower.is_blind
+
+    def _stop_following(self) -> None:
+        if self._place is not None:
+            self._place.close()
+        self._close_follower()
+        self._place = None
+        self._heir = None
+        self._seats = None
+
+    # Looking at the seats
+
+    def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
+        """Do what is due, until a seat is due or nothing is. Returns that seat's number, or 0."""
+        is_first_look = self._why is None
+        while not self._frontend.stop.is_set():
+            if not self._update(session, seats, is_first_look=is_first_look):
+                return 1  # the election founds the polity, or reports what is missing
+            due_s, seat = seats.next_opening(session, self._asked_s)
+            now_s = monotonic()
+            is_due = now_s >= due_s
+
+            # A run that has just arrived, and finds a seat open, saves the messages for a place.
+            skips_queue = is_first_look and is_due and not priority
+            if self._job.wait and self._place is None and not skips_queue:
+                self._join_queue(session, seats, priority)
+                continue
+
+            if is_due:
+                if self._pauses_for_health(session, seats.all[seat - 1]):
+                    continue
+                return seat
+
+            ask_at_s = self._ask_at_s(session, seats)
+            if now_s >= ask_at_s:
+                self._ask_quorum(session, seats)
+                self._check_limit()
+                continue
+
+            if not self._has_hope(seats):
+                raise all_held(session, seats.as_last_held(), takes_over=self._job.takes_over)
+
+            renew_at_s = self._renew_at_s(seats)
+            if self._place is not None and now_s >= min(renew_at_s, self._fit_s + LONGEST_SLEEP_S):
+                check_fit()
+                self._fit_s = monotonic()
+                if now_s >= renew_at_s:
+                    self._renew(session, self._place, seats)
+                continue
+
+            if self._gives_way(session, seats):
+                continue
+
+            count_at_s = inf if self._heir is None else self._heir.wake_at_s
+            self._look_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.look_at_s())
+            return 0
+        return 0
+
+    def _has_hope(self, seats: Seats) -> bool:
+        """Return whether a seat that is closed now may still open for this run."""
+        return self._job.wait or any(seat.is_in_doubt for seat in seats.all)
+
+    def _update(self, session: Session, seats: Seats, *, is_first_look: bool) -> bool:
+        """Bring the hints and this run's position up to date. Returns False if only an election can tell."""
+        try:
+            if self._has_hope(seats):
+                seats.update(session, self._own_place)
+        except NotFounded:
+            return False
+        except NoQuorum:
+            if is_first_look and self._job.seats == 1:
+                return False
+            raise
+        if self._job.seats > 1 and self._why is None:
+            self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
+        seats.locate(session)
+        return True
+
+    def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
+        """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
+        job = self._job
+        is_checked_service = bool(job.health or job.unit) and job.wait and not job.slot
+        if not is_checked_service or seat.paused_until_s is not None:
+            return False
+        vacancy = seat.tenure
+        if vacancy is None or not vacancy.is_vacant or not vacancy.term:
+            return False
+        with self.admitted(session, Caller.OTHER):
+            pause = pause_before(session, job, seat.role, vacancy)
+        if pause is None:
+            seat.paused_until_s = monotonic()
+            return False
+        pause_s, why = pause
+        seat.paused_until_s = monotonic() + pause_s
+        self._why = why
+        self._report(why)
+        return True
+
+    # The place in the queue
+
+    @property
+    def _own_place(self) -> Place | None:
+        return None if self._place is None else self._place.place
+
+    def _follow_priority(self, session: Session, seats: Seats, priority: int) -> None:
+        """Take a new place if this run's priority has changed, once the voters answer."""
+        if self._place is None or self._place.place.priority == priority or self._failures:
+            return
+        self._place.leave(session)
+        self._place.close()
+        self._join_queue(session, seats, priority)
+
+    def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
+        self._close_follower()  # the agent knows the old place
+        self._fit_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
         self._heir = Heir(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
         self._renew(session, self._place, seats)
@@ -355,52 +480,85 @@ class Waiter:
             for seat in seats.all:
                 seat.not_before_s = min(monotonic() + seats.election_s, self._limit_s)
 
+    def _gives_way(self, session: Session, seats: Seats) -> bool:
+        """Go to the end of the queue if that spreads the holder's services (`spread.py`), and say so."""
+        if self._heir is None or self._place is None or seats.queue is None:
+            return False
+        if not self._heir.should_step_back(session, seats):
+            return False
+        self._close_follower()  # the agent knows the old place
+        self._place.step_back(seats.queue)
+        self._renew(session, self._place, seats)
+        self._place.wake_others(session)
+        seats.is_outdated = True
+        return True
+
+    def _renew_at_s(self, seats: Seats) -> float:
+        if self._place is None:
+            return inf
+        return self._place.renew_at_s(self._rarely_s, seats.queue)
+
     def _renew(self, session: Session, place: OwnPlace, seats: Seats) -> None:
         with self.admitted(session, Caller.OTHER):
             place.renew(session, seats.queue, Deadline(self.limited(QUERY_TIMEOUT_S)))
         self._failures = 0
         seats.note_quorum(session.answer_s)
 
+    # Asking a quorum
+
     def _ask_at_s(self, session: Session, seats: Seats) -> float:
-        """When to ask a quorum next. A run that does not wait asks once more before it gives up."""
+        """Return when to ask a quorum next. A run that does not wait asks once more before it gives up."""
         if not self._job.wait:
-            return -inf if self._job.seats > 1 and self._asked_s == -inf else inf
-        seems_given_here = any(
-            seat.is_held_by(session.node) and self._asked_s <= seat.open_since_s < inf for seat in seats.all
-        )
-        if seats.position.ahead and seems_given_here:
+            is_unasked = self._job.seats > 1 and self._asked_s == -inf
+            return -inf if is_unasked else inf
+        if seats.position.ahead and any(self._seems_given_here(session, seat) for seat in seats.all):
             return -inf
+        latest_s = min(self._asked_s + self._rarely_s, self._limit_s)
+        if not seats.is_near:
+            return latest_s
         check_s = self._job.bounds.check_s
-        every_s = max(check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S) * (1 + seats.position.ahead)
+        first_waiters_s = max(check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S)
+        every_s = first_waiters_s * (1 + seats.position.ahead)
+        regular_s = self._asked_s + self._jitter * every_s
+        # As long as this run sees the holders renew, a question would tell nothing new.
         unrenewed_s = seats.renewed_s(self._asked_s) + LONGEST_SLEEP_S + check_s
-        doubt_s = max(self._asked_s + self._jitter * every_s, unrenewed_s) if seats.is_near else inf
-        return min(doubt_s, self._asked_s + self._rarely_s, self._limit_s)
+        return min(max(regular_s, unrenewed_s), latest_s)
+
+    def _seems_given_here(self, session: Session, seat: SeatState) -> bool:
+        """Return whether the hints show that this node holds an open seat, and no quorum has said so yet."""
+        return seat.is_held_by(session.node) and self._asked_s <= seat.open_since_s < inf
 
     def _ask_quorum(self, session: Session, seats: Seats) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
         job = self._job
         with self.admitted(session, Caller.OTHER):
             why = self._ask_who(session, seats) if job.seats == 1 else self._ask_about_seats(session, seats)
-        self._asked_s, self._failures = monotonic(), 0
+        self._asked_s = monotonic()
+        self._failures = 0
         seats.note_quorum(session.answer_s)
-        if why is None and any((seat.paused_until_s or 0) > monotonic() for seat in seats.all):
-            return
-        self._why = why or Busy(f"other runs wait for {job.role}, and come first", hint="see `polity who`")
-        if why is not None and job.wait:
-            self._report(why)
+        if why is not None:
+            self._why = why
+            if job.wait:
+                self._report(why)
+        elif not any(_is_paused_for_health(seat) for seat in seats.all):
+            self._why = Busy(f"other runs wait for {job.role}, and come first", hint="see `polity who`")
 
     def _ask_who(self, session: Session, seats: Seats) -> PolityError | None:
+        """Ask about the only seat. Returns the error for its holder, or None if it is vacant."""
         role = self._job.role
         outcome = session.query(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
-        seats.all[0].note(tenure := answered(role, outcome, session.electorate()))
+        tenure = answered(role, outcome, session.electorate())
+        seats.all[0].note(tenure)
         if tenure.holder == session.node:
             return run_under_way(role, session.node)
         if tenure.term != self._recorded_term and record_if_locked_out(session, self._job, tenure):
             self._recorded_term = tenure.term
-        return None if tenure.is_vacant else lost_to(session, self._job, outcome)
+        if tenure.is_vacant:
+            return None
+        return lost_to(session, self._job, outcome)
 
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
-        """This also reports once what a user of several seats should know."""
+        """Ask about several seats, and say once what their user should know. Returns None if one is free."""
         job = self._job
         seating = seats_to_stand_for(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
         for state, seat in zip(seats.all, seating.seats, strict=True):
@@ -409,8 +567,11 @@ class Waiter:
         if "quorum" not in self._notes:
             with suppress(NotFounded):
                 self._note_once("quorum", note_on_quorum(session, job.role, job.seats))
-        is_full = len(seating.held) == job.seats or seating.is_paused
-        return all_held(session, seating, takes_over=job.takes_over) if is_full else None
+        if len(seating.held) == job.seats or seating.is_paused:
+            return all_held(session, seating, takes_over=job.takes_over)
+        return None
+
+    # Messages, and the end of the wait
 
     def _note_once(self, topic: str, text: str) -> None:
         if text and topic not in self._notes:
@@ -418,20 +579,27 @@ class Waiter:
             self._frontend.report(text)
 
     def _check_limit(self) -> None:
+        """Raise the reason of the wait if the job has waited as long as it may."""
         if not self.has_time and self._why is not None:
             raise self._why
 
     def _report(self, why: PolityError) -> None:
-        is_gone = isinstance(why, LostElection) and why.is_gone
+        """Say why this run stands by, unless it has just said so."""
         topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
-        hint = why.hint if is_gone else ""
+        self.report_once(f"standing by for {self._job.role}: {why}", topic=topic, hint=self._hint_for(why))
+
+    def _hint_for(self, why: PolityError) -> str:
+        """Return a hint if the wait needs a person, which makes its message a warning."""
+        if isinstance(why, LostElection) and why.is_gone:
+            return why.hint
         if self._job.is_block and not isinstance(why, _REFUSALS | NotFit):  # programs show only warnings
-            hint = why.hint or "see `polity doctor`"
-        self.report_once(f"standing by for {self._job.role}: {why}", topic=topic, hint=hint)
+            return why.hint or "see `polity doctor`"
+        return ""
 
     def _exit_if_superseded(self, has_role: bool) -> None:
         """Raise SlotTaken if another run waits for the cron line in place of this run."""
-        role, slot = self._job.role, self._job.plain_slot
+        role = self._job.role
+        slot = self._job.plain_slot
         if has_role or not self._job.is_cron_slot or not self._job.wait:
             return
         try:
@@ -452,3 +620,7 @@ class Waiter:
                 is_news=True,
                 hint=f"a run for {other} waits on this node now",
             )
+
+
+def _is_paused_for_health(seat: SeatState) -> bool:
+    return seat.paused_until_s is not None and seat.paused_until_s > monotonic()
