@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from errno import ENOSPC
+from functools import partial
 from math import ceil
 
 from polity_cli.client.client import Client
@@ -31,7 +32,9 @@ from polity_cli.client.gate import Caller
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import (
     BadInput,
@@ -73,8 +76,10 @@ from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.wire.report import Phase
 
-_POLL_S, _LONGEST_POLL_S = 0.02, 1.0
-"""Nothing announces the end of an earlier run. Most end at once, and hooks bear one query a second."""
+_POLL_S = 0.02
+"""Nothing announces the end of an earlier run, and most end at once."""
+_LONGEST_POLL_S = 1.0
+"""Hooks bear one query a second."""
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
@@ -108,7 +113,7 @@ class Run:
         """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
         self._client = client
-        self._settings = load_settings and LastGoodSettings(client, load_settings, frontend)
+        self._settings = LastGoodSettings(client, load_settings, frontend) if load_settings else None
         self._frontend = frontend
         self._stop = frontend.stop
         self._candidacy = Candidacy(frontend)
@@ -171,47 +176,10 @@ class Run:
         except BaseException as error:
             self._work.dismiss()
             if isinstance(error, PolityError | KeyboardInterrupt):
-                self._waiter.give_up()
-                if self._unfit.is_noted:
-                    with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
-                        self._unfit.withdraw(session)
+                self._sign_off()
             raise
         finally:
             self._waiter.close()
-
-    def abandon(self) -> None:
-        """Undo `acquire`, however far it has come, in a process that lives on without the work."""
-        self._give_back_unused()
-        if self.held is None and self.lock is not None and self.lock.read() is not None:
-            # Unless the run was stopped, the voters are silent. This node's voter retries.
-            limit_s = QUERY_TIMEOUT_S if self._stop.is_set() else ANSWER_S
-            with suppress(PolityError), self._client.session(limit_s=limit_s) as session:
-                left_over.clear(session, self.lock, Deadline(limit_s))  # an election is in doubt
-
-    def close(self) -> None:
-        """Unlock the role, in a process that lives on after the work."""
-        self._close_lock()
-        self._stop_reporting()
-
-    def _stop_reporting(self) -> None:
-        if self._owns_reporter:
-            self._reporter.close()
-
-    def _close_lock(self) -> None:
-        if self.lock is not None:
-            with no_fork():
-                self.lock.close()
-
-    def close_inherited(self) -> None:
-        """Close a child's copies of the run's descriptors after a fork."""
-        if self.lock is not None:
-            self.lock.close_inherited()
-        self._reporter.close_inherited()
-        self._waiter.close()
-
-    def _give_back_unused(self) -> None:
-        if self.held is not None:
-            self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
 
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Take step 6, or keep the role if the job asks for that."""
@@ -220,21 +188,42 @@ class Run:
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.may_run_on:
             held.note_survivors()
-        if self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy):
+        if self._keeps_role(ended):
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
             return
-        # A run by hand neither finishes a service nor makes up for a job.
-        use = use_of(self.job)
-        code = ended.own_code if use is not None and use.kind is not Kind.LOCK else None
         self._give_back(
             held,
             ended.reason,
             released=not ended.may_run_on,
             spares_slot=bool(ended.unstarted),
-            exit_code=code,
+            exit_code=self._code_to_record(ended),
         )
+
+    def abandon(self) -> None:
+        """Undo `acquire`, however far it has come, in a process that lives on without the work."""
+        self._give_back_unused()
+        if self.held is not None or self.lock is None or self.lock.read() is None:
+            return
+        # An election is in doubt. Unless the run was stopped, the voters are silent, and its node retries.
+        limit_s = QUERY_TIMEOUT_S if self._stop.is_set() else ANSWER_S
+        with suppress(PolityError), self._client.session(limit_s=limit_s) as session:
+            left_over.clear(session, self.lock, Deadline(limit_s))
+
+    def close(self) -> None:
+        """Unlock the role, in a process that lives on after the work."""
+        self._close_lock()
+        self._stop_reporting()
+
+    def close_inherited(self) -> None:
+        """Close a child's copies of the run's descriptors after a fork."""
+        if self.lock is not None:
+            self.lock.close_inherited()
+        self._reporter.close_inherited()
+        self._waiter.close()
+
+    # One attempt
 
     def _attempt(self) -> HeldRole | None:
         """Take steps 1 to 4 once. Returns None if no seat is due, or the role was lost on the way."""
@@ -242,33 +231,87 @@ class Run:
             self._settings.reload(has_worked=bool(self.node))
         settings = self._client.settings
         with self._frontend.session(self._client, self.job.timeout_s) as session:
-            self.node, self.uses_hooks = session.node, not session.has_agent
-            if self.held is None and self._choose_seat(session, settings):
-                self._work.check_may_stand(session, self.job)
-                lock = self._lock(session, settings)
-                with self._waiter.admitted(session, Caller.CANDIDATE):
-                    won = self._win(session, lock)
-                    if won is not None:
-                        self._give_back_if_barred(session, won)
-                        # Confirm before leaving the gate: the losers wait until the slot is used.
-                        if not self._is_earlier_running(session, won):
-                            return self._confirm(session, won)
-            if (held := self.held) is None:
+            self.node = session.node
+            self.uses_hooks = not session.has_agent
+            if self.held is not None:  # an earlier attempt has won the role, and then failed
+                return self._complete_hand_over(session, settings, self.held)
+            if not self._choose_seat(session, settings):
                 return None
-            if not self._is_cleared:
-                with self._as_holder(session, held):
-                    self._give_back_if_barred(session, held)
-            if self._wait_for_earlier_commands(session, held):
-                self._give_back_if_unfit(session, settings, held)
+            self._work.check_may_stand(session, self.job)
+            lock = self._lock(session, settings)
+            with self._waiter.admitted(session, Caller.CANDIDATE):
+                held = self._win(session, lock)
+                if held is None:
+                    return None
+                self._give_back_if_barred(session, held)
+                if not self._is_earlier_running(session, held):
+                    # Confirm before leaving the gate: the losers wait until the slot is used.
+                    return self._confirm(session, held)
+            return self._complete_hand_over(session, settings, held)
+
+    def _complete_hand_over(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
+        """Take the steps after the win, without keeping the other commands of this node waiting."""
+        if not self._is_cleared:
             with self._as_holder(session, held):
-                return self._confirm(session, held)
+                self._give_back_if_barred(session, held)
+        has_waited = self._wait_for_earlier_commands(session, held)
+        if has_waited:
+            self._give_back_if_unfit(session, settings, held)
+        with self._as_holder(session, held):
+            return self._confirm(session, held)
 
     def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
-        # Other runs take the role over if its first lease is long in coming.
+        """Wait briefly at this node's gate: other runs take the role over if its first lease is late."""
         bounds = self.job.bounds
-        return held.admitted(
-            session, self.job.query_timeout_s, min(bounds.spare_s, first_lease_s(bounds) / 3)
-        )
+        wait_s = min(bounds.spare_s, first_lease_s(bounds) / 3)
+        return held.admitted(session, self.job.query_timeout_s, wait_s)
+
+    # Between two attempts
+
+    def _may_retry(self, error: PolityError) -> bool:
+        if self._stop.is_set() or self._is_final(error):
+            return False
+        has_role = self.held is not None
+        if has_role and self._is_out_of_time:
+            return False
+        if self.job.wait:
+            return has_role or self._waiter.has_time
+        # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
+        # would cost the role and its slot.
+        if has_role and boottime_s() < self._earlier_until_s:
+            return True
+        return isinstance(error, HolderInDoubt) or self._waiter.may_try_next_seat(error)
+
+    def _is_final(self, error: PolityError) -> bool:
+        """Return whether no wait can cure this error."""
+        if isinstance(error, FoundingRefused):  # the missing voters may still come
+            return False
+        # A standby outlasts a full disk, or freeing the disk would not bring it back.
+        is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
+        if is_disk_full and is_service(self.job) and self.why_waiting:
+            return False
+        return isinstance(error, BadInput | Unfit | SlotTaken)
+
+    @property
+    def _is_out_of_time(self) -> bool:
+        """Whether a block may wait no longer. A command that has won waits for earlier ones in any case."""
+        return self.job.is_block and not (self.job.wait and self._waiter.has_time)
+
+    def _stand_back(self, error: PolityError) -> None:
+        """Prepare for the next attempt after this error."""
+        self._unlock()
+        tenure = self._candidacy.lost_in
+        self._candidacy.lost_in = None
+        self._waiter.after_failure(error, tenure, has_role=self.held is not None)
+
+    def _sign_off(self) -> None:
+        """Tell the voters that this run waits no longer: give up its place, or its note of being unfit."""
+        self._waiter.give_up()
+        if self._unfit.is_noted:
+            with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
+                self._unfit.withdraw(session)
+
+    # Before step 1: the seat
 
     def _choose_seat(self, session: Session, settings: Settings) -> bool:
         """Continue with the seat to stand for now. Returns False if there is none."""
@@ -277,52 +320,127 @@ class Run:
             self._role = self._resolve_name(session)
         self._reporter.connect(session, self._role)
         if is_too_old(self.job):
-            raise self._refusal(session) or too_old(self.job)
+            raise self._slot_refusal(session) or too_old(self.job)
         policy = settings.failover_of(self._role)
-
-        def is_fit() -> None:
-            check_fit(policy, session.node, self._stop)  # first, so that a drained node shows if it is well
-            deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
-            self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
-            self._work.check_fit(session, self.job)
-
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
+        check_node = partial(self._check_node, session, policy)
         try:
-            seat = self._waiter.choose_seat(session, self.job, priority, is_fit)
+            seat = self._waiter.choose_seat(session, self.job, priority, check_node)
         except NotFit as error:
-            if isinstance(error, CheckFailed):
-                self._reporter.tell(Phase.UNFIT, error.why)
-            else:
-                self._reporter.tell(Phase.STANDBY)
-            self._waiter.leave_queue(session)
-            if not self._stop.is_set():
-                why = error.why if isinstance(error, CheckFailed) else reasons.DRAINED
-                self._unfit.on_unfit(session, self.job, why)
+            self._leave_as_unfit(session, error)
             # An unfit run never stands, so no election tells it that it waits for a used slot.
-            if self.job.slot and self.job.wait and (used := self._refusal(session)):
+            if self.job.slot and self.job.wait and (used := self._slot_refusal(session)):
                 raise used from None
             raise
         self._reporter.tell(Phase.STANDBY)
         self._unfit.withdraw(session)
-        if seat:
-            self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
-            if self._resolve_name(session) != self._role and seat == 1:
-                self._role = self.job.role
-                self._waiter.leave_queue(session)  # the queue belongs to the other spelling
-        return bool(seat)
+        if not seat:
+            return False
+        self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
+        name = self._resolve_name(session)
+        if seat == 1 and name != self._role:
+            self._role = name
+            self._waiter.leave_queue(session)  # the queue belongs to the other spelling
+        return True
 
-    def _refusal(self, session: Session) -> SlotTaken | None:
-        """The error for a slot that a quorum knows to be used or paused."""
+    def _check_node(self, session: Session, policy: FailoverPolicy | None) -> None:
+        """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
+        check_fit(policy, session.node, self._stop)  # first, so that a drained node shows if it is well
+        deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
+        self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
+        self._work.check_fit(session, self.job)
+
+    def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
+        """Raise Drained, unless this run is a step of work that the drain waits for (`nesting.py`)."""
+        if not is_service(self.job) and (self.is_nested() or is_inside_run(session, deadline)):
+            return
+        self._drain.check(session, self._role, deadline, must_ask=must_ask)
+
+    def _leave_as_unfit(self, session: Session, error: NotFit) -> None:
+        """Leave the queue, and tell the agent and the voters why."""
+        if isinstance(error, CheckFailed):
+            why = error.why
+            self._reporter.tell(Phase.UNFIT, why)
+        else:
+            why = reasons.DRAINED
+            self._reporter.tell(Phase.STANDBY)
+        self._waiter.leave_queue(session)
+        if not self._stop.is_set():
+            self._unfit.on_unfit(session, self.job, why)
+
+    def _slot_refusal(self, session: Session) -> SlotTaken | None:
+        """Return the error for a slot that a quorum knows to be used or paused."""
         with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
             return refusal(session, self.job._replace(role=self._role))
         return None
 
-    def _stand_back(self, error: PolityError) -> None:
-        """Prepare for the next attempt after this error."""
-        self._unlock()
-        tenure, self._candidacy.lost_in = self._candidacy.lost_in, None
-        self._waiter.after_failure(error, tenure, has_role=self.held is not None)
+    def _resolve_name(self, session: Session, holder: str | None = None) -> str:
+        """Continue with the name under which the voters know the role, and return that name."""
+        role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
+        self.job = self.job._replace(role=role)
+        return role
+
+    # Step 1: the lock on this node
+
+    def _lock(self, session: Session, settings: Settings) -> RunLock:
+        """Lock the role on this node. Raises Busy if another run has the lock."""
+        role = self.job.role
+        address = own_address(session)
+        has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
+        # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        passes_frozen = self._may_pass_frozen_block(session, settings)
+        if self._is_out_of_time and not passes_frozen and not self.job.slot and has_other_run():
+            raise run_under_way(role, session.node)
+        while (lock := self._try_lock(session, settings, address, passes_frozen=passes_frozen)) is None:
+            if self._stop.is_set():
+                raise not_started()
+            # The other run may be another job that is about to use this job's slot, which must be reported.
+            is_patient = bool(self.job.slot) and not self._is_out_of_time
+            if not deadline.left_s() or (not is_patient and has_other_run()):
+                raise self._locked_out(session)
+            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
+            self._stop.wait(_POLL_S)
+        self._work.prepare(self.job, session.node, lock)
+        return lock
+
+    def _try_lock(
+        self, session: Session, settings: Settings, address: str, *, passes_frozen: bool
+    ) -> RunLock | None:
+        with no_fork():  # a child must find the lock in `self.lock`, to close its copy
+            self.lock = lock_run(
+                settings.state_dir,
+                settings.namespace,
+                session.node,
+                self.job.role,
+                agent=address,
+                is_block=self.job.is_block,
+                lender=session.lender(),
+                passes_frozen=passes_frozen,
+            )
+        return self.lock
+
+    def _may_pass_frozen_block(self, session: Session, settings: Settings) -> bool:
+        """Return whether a block on this node has the lock, although other nodes no longer wait for it."""
+        if not (self.job.is_block and self.job.takes_over):
+            return False
+        term = term_of_block(
+            settings.state_dir,
+            settings.namespace,
+            session.node,
+            self.job.role,
+            agent=own_address(session),
+            lender=session.lender(),
+        )
+        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
+        return term > 0 and is_outlived(session, self.job.role, term, deadline)
+
+    def _locked_out(self, session: Session) -> PolityError:
+        """Return the error of a run that does not get the lock. A job learns what has become of its slot."""
+        if self.job.slot and (error := not_run(session, self.job)):
+            return error
+        return run_under_way(self.job.role, session.node)
 
     def _unlock(self) -> None:
         """Leave the lock to other runs on this node, unless this run has the role."""
@@ -331,72 +449,15 @@ class Run:
             self._close_lock()
             self.lock = None
 
-    def _may_retry(self, error: PolityError) -> bool:
-        # A refused founding is worth a retry, because the missing voters may still come.
-        is_final = isinstance(error, BadInput | Unfit | SlotTaken) and not isinstance(error, FoundingRefused)
-        # A standby outlasts a full disk, or freeing the disk would not bring it back.
-        if getattr(error.__cause__, "errno", 0) == ENOSPC and is_service(self.job) and self.why_waiting:
-            is_final = False
-        # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
-        # would cost the role and its slot.
-        is_handing_over = self.held is not None and boottime_s() < self._earlier_until_s
-        if self.held is not None and self._is_out_of_time:
-            may_wait = False
-        elif self.job.wait:
-            may_wait = self._waiter.has_time or self.held is not None
-        else:
-            may_wait = (
-                is_handing_over or isinstance(error, HolderInDoubt) or self._waiter.may_try_next_seat(error)
-            )
-        return may_wait and not is_final and not self._stop.is_set()
-
-    @property
-    def _is_out_of_time(self) -> bool:
-        """Whether a block may wait no longer. A command that has won waits for earlier ones in any case."""
-        return self.job.is_block and not (self.job.wait and self._waiter.has_time)
-
-    def _lock(self, session: Session, settings: Settings) -> RunLock:
-        """Lock the role on this node. Raises Busy if another run has the lock."""
-        role, is_block, address = self.job.role, self.job.is_block, own_address(session)
-        place = settings.namespace, session.node, role
-        # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
-        deadline = Deadline(QUERY_TIMEOUT_S)
-        passes = is_block and self.job.takes_over and self._is_locked_by_frozen_block(session, settings)
-        if self._is_out_of_time and not (passes or self.job.slot) and has_runner(*place, agent=address):
-            raise run_under_way(role, session.node)
-        while True:
+    def _close_lock(self) -> None:
+        if self.lock is not None:
             with no_fork():
-                self.lock = lock = lock_run(
-                    settings.state_dir,
-                    *place,
-                    agent=address,
-                    is_block=is_block,
-                    lender=session.lender(),
-                    passes_frozen=passes,
-                )
-            if lock is not None:
-                break
-            if self._stop.is_set():
-                raise not_started()
-            # The other run may be another job that is about to use this job's slot, which must be reported.
-            is_patient = self.job.slot and not self._is_out_of_time
-            if not deadline.left_s() or (not is_patient and has_runner(*place, agent=address)):
-                if self.job.slot and (error := not_run(session, self.job)):
-                    raise error
-                raise run_under_way(role, session.node)
-            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
-            self._stop.wait(_POLL_S)
-        self._work.prepare(self.job, session.node, lock)
-        return lock
+                self.lock.close()
 
-    def _is_locked_by_frozen_block(self, session: Session, settings: Settings) -> bool:
-        """Whether a block on this node has the lock, although other nodes would no longer wait for it."""
-        place = settings.state_dir, settings.namespace, session.node, self.job.role
-        term = term_of_block(*place, agent=own_address(session), lender=session.lender())
-        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
-        return term > 0 and is_outlived(session, self.job.role, term, deadline)
+    # Step 2: the win
 
     def _win(self, session: Session, lock: RunLock) -> HeldRole | None:
+        """Win the role, and set `held`. Returns None if the run should try again. Raises PolityError."""
         if self._stop.is_set():
             raise not_started()
         job = self.job._replace(timeout_s=self._waiter.limited(self.job.timeout_s))
@@ -410,6 +471,10 @@ class Run:
             raise
         if tenure is None:
             return None
+        return self._begin_tenure(session, lock, tenure)
+
+    def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
+        """Record a tenure that this run has won: in `held`, the report, the run file and the role's use."""
         self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
         self.held = HeldRole(
             self.job,
@@ -421,7 +486,9 @@ class Run:
             on_phase=self._reporter.tell,
         )
         self._reporter.tell(Phase.STARTING, seat=self.job.role, term=tenure.term)
-        self._earlier_until_s, self.given_back, self._is_cleared = 0.0, False, False
+        self._earlier_until_s = 0.0
+        self._is_cleared = False
+        self.given_back = False
         # Write after setting `held`: if the disk is full, `execute` then gives the role back.
         lock.write(self.job.role, tenure.term)
         if note := session.note_on_case(self.job.role, tenure):
@@ -431,53 +498,49 @@ class Run:
         record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
         return self.held
 
-    def _resolve_name(self, session: Session, holder: str | None = None) -> str:
-        """Continue with the name under which the voters know the role, and return that name."""
-        role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
-        self.job = self.job._replace(role=role)
-        return role
-
-    def _give_back_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
-        """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
-        try:
-            check_fit(settings.failover_of(self._role), self.node, self._stop)
-            self._work.check_fit(session, self.job)
-        except NotFit:
-            self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
-            self.held = None
-            raise
-
-    def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
-        """Steps of the work that a drain waits for are exempt (`nesting.py`)."""
-        if is_service(self.job) or not (self.is_nested() or is_inside_run(session, deadline)):
-            self._drain.check(session, self._role, deadline, must_ask=must_ask)
-
     def _give_back_if_barred(self, session: Session, held: HeldRole) -> None:
-        """Ask after the win, so that a drain or a pause either sees this run, or is seen by it.
+        """Give the role back, and raise the error, if the node is drained or the role is paused.
 
-        Ask before the hand-over: a drain that begins during a long one must not cost the role its successor.
+        This comes after the win, so that a drain or a pause either sees this run, or is seen by it. And it
+        comes before the hand-over: a drain that begins during a long one must not cost the role its
+        successor.
         """
         deadline = Deadline(self.job.query_timeout_s)
         try:
             self._check_undrained(session, deadline, must_ask=True)
-            if self.job.seat > 1 and (first := session.tenure_of(self._role, deadline=deadline)).is_paused:
-                raise paused(self._role, first)
+            self._check_unpaused(session, deadline)
         except (Drained, Paused) as error:
             # Only the log of slots needs NOT_STARTED. For a service, it would count as a failure.
             reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
             self._give_back(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
             self.held = None
             raise
-        limit = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
-        if self.job.is_cron_slot and (early := future_slot(session, self.job, held.tenure.slot, limit)):
-            self._reporter.on_failed_start(
-                f"its clock was far ahead when it chose the slot {self.job.plain_slot}"
-            )
-            raise early
+        self._check_clock(session, held)
         self._is_cleared = True
 
+    def _check_unpaused(self, session: Session, deadline: Deadline) -> None:
+        """Raise Paused if a pause holds the first seat. The winner of that seat knows that none does."""
+        if self.job.seat == 1:
+            return
+        first = session.tenure_of(self._role, deadline=deadline)
+        if first.is_paused:
+            raise paused(self._role, first)
+
+    def _check_clock(self, session: Session, held: HeldRole) -> None:
+        """Raise PolityError if the slot lies in the future, by the clocks of other nodes."""
+        if not self.job.is_cron_slot:
+            return
+        deadline = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
+        error = future_slot(session, self.job, held.tenure.slot, deadline)
+        if error:
+            why = f"its clock was far ahead when it chose the slot {self.job.plain_slot}"
+            self._reporter.on_failed_start(why)
+            raise error
+
+    # Step 3: the end of earlier commands
+
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
-        """Returns False if there was nothing to wait for."""
+        """Wait until no earlier command can be running. Returns False if there was nothing to wait for."""
         first_s = _POLL_S if session.has_agent else _LONGEST_POLL_S
         polls = 1 if self._earlier_until_s else 0  # the winner may have asked once already
         while not self._stop.is_set():
@@ -499,13 +562,16 @@ class Run:
         """Ask whether an earlier command may still run, and report it if so."""
         if self._stop.is_set():
             raise not_started()
-        role, term, deadline = held.job.role, held.tenure.term, Deadline(self.job.query_timeout_s)
+        role = held.job.role
+        term = held.tenure.term
+        deadline = Deadline(self.job.query_timeout_s)
         ended_up_to = self._ended_up_to[role]
         wait = wait_for_runs(session, role, held.tenure, ended_up_to=ended_up_to, deadline=deadline)
+        until_s = boottime_s() + wait.left_s
         # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
         # the role, and stops.
-        until_s = boottime_s() + wait.left_s
-        self._earlier_until_s = min(self._earlier_until_s or until_s, until_s)
+        if not self._earlier_until_s or until_s < self._earlier_until_s:
+            self._earlier_until_s = until_s
         left_s = self._earlier_until_s - boottime_s()
         if left_s <= 0:
             self._ended_up_to[role] = term  # this term's command has not started yet
@@ -518,14 +584,26 @@ class Run:
         )
         return True
 
+    def _give_back_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
+        """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
+        try:
+            check_fit(settings.failover_of(self._role), self.node, self._stop)
+            self._work.check_fit(session, self.job)
+        except NotFit:
+            self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
+            self.held = None
+            raise
+
+    # Step 4: the first lease
+
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
         if is_too_old(self.job):
             raise too_old(self.job)
         held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
         asked_s = boottime_s()
-        confirm = held.use_slot if self.job.slot else held.confirm
-        current = confirm(session, Deadline(self.job.query_timeout_s))
+        deadline = Deadline(self.job.query_timeout_s)
+        current = held.use_slot(session, deadline) if self.job.slot else held.confirm(session, deadline)
         if held.is_held_in(current):
             self.held = held._replace(tenure=current, confirmed_s=asked_s)
             return self.held
@@ -533,6 +611,23 @@ class Run:
         self.held = None
         leave_term(held.lock, self.job.role, self.node, current)
         return None
+
+    # Step 6: giving the role back
+
+    def _keeps_role(self, ended: Ended) -> bool:
+        """Return whether --keep applies: only to a command that has run, and was healthy and in its role."""
+        return self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
+
+    def _code_to_record(self, ended: Ended) -> int | None:
+        """Return the exit code for the vacancy. A lock neither finishes a service nor makes up for a job."""
+        use = use_of(self.job)
+        if use is None or use.kind is Kind.LOCK:
+            return None
+        return ended.own_code
+
+    def _give_back_unused(self) -> None:
+        if self.held is not None:
+            self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
 
     def _give_back(
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
@@ -558,7 +653,11 @@ class Run:
                 is_urgent=True,
             )
 
+    def _stop_reporting(self) -> None:
+        if self._owns_reporter:
+            self._reporter.close()
+
 
 def not_started() -> PolityError:
-    """The error of a run that was interrupted before its command started."""
+    """Return the error of a run that was interrupted before its command started."""
     return PolityError("interrupted; nothing was started")
