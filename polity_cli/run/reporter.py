@@ -23,12 +23,17 @@ from polity_cli.transport.questions import decode, question
 from polity_cli.wire.report import STEADY_S, TELL, Origin, Phase, WorkReport
 from polity_cli.wire.ties import Findings
 
-_RECONNECT_S, _WITHOUT_AGENT_S = 3.0, 60.0
-"""A restarted agent should soon know its runs. But on a node with a hook, each look costs Serf a call."""
+_RECONNECT_S = 3.0
+"""A restarted agent should soon know its runs."""
+_WITHOUT_AGENT_S = 60.0
+"""The longest pause between two looks for an agent. On a node with a hook, each look costs Serf a call."""
 
 
 class Reporter:
-    """Thread-safe. It does nothing for a lock. Only a tie has `members` and a `fence`."""
+    """Keeps the report of one service or job, and sends each change. It does nothing for a lock.
+
+    Any thread may call its methods. Only a tie has `members` and a `fence`.
+    """
 
     def __init__(self, client: Client, job: Job, members: tuple[str, ...] = (), fence: str = "") -> None:
         self._client = client
@@ -37,7 +42,11 @@ class Reporter:
         self._link: AgentLink | None = None
         self._node = ""
         self._since_s = monotonic()
-        self._was_steady = self._is_unfit = self._has_thread = False
+        """When the current phase began."""
+        self._was_steady = False
+        """Whether the latest start has succeeded, so that a failure is no failed start."""
+        self._is_unfit = False
+        self._has_thread = False
         self._closed = Stop()
 
     @property
@@ -48,17 +57,21 @@ class Reporter:
             return self._is_unfit
 
     def connect(self, session: Session, role: str) -> None:
-        """Call this in each attempt, with the name under which the voters know the role."""
+        """Connect to the agent, if need be. Call this in each attempt, with the voters' name of the role."""
         if not self._work.kind:
             return
         with self._lock:
-            self._node, self._work = session.node, self._work._replace(role=role)
+            self._node = session.node
+            self._work = self._work._replace(role=role)
         policy = self._client.settings.failover_of(role)
         self.describe(priority=policy.priority if policy else 0)
-        if session.has_agent and (link := self._reconnect()) and self._work.kind == Kind.SERVICE:
+        new_link = self._reconnect() if session.has_agent else None
+        if self._work.kind != Kind.SERVICE:
+            return
+        if new_link is not None:
             with suppress(OSError, ValueError):  # the thread has closed the link
-                link.wait(QUERY_AFTER_S)  # for `is_unfit`
-        if self._work.kind == Kind.SERVICE and not self._has_thread and self._client.dialer.has_reports:
+                new_link.wait(QUERY_AFTER_S)  # for `is_unfit`
+        if not self._has_thread and self._client.dialer.has_reports:
             with suppress(RuntimeError):  # too many threads; the next attempt tries again
                 self._client.dialer.start_thread("polity reporter", self._stay_connected)
                 self._has_thread = True
@@ -68,19 +81,25 @@ class Reporter:
 
         With a `term`, the phase begins anew.
         """
-        if (phase, why, term) == (self._work.phase, self._work.why, 0):
+        if phase == self._work.phase and why == self._work.why and not term:
             return  # a holder calls this at each renewal
         with self._lock:
             old = self._work
-            new = old._replace(phase=phase, why=why, seat=seat or old.seat, term=term or old.term)
             if old.kind != Kind.SERVICE:
                 return
-            if term or new._replace(why=old.why) != old:
-                self._was_steady |= old.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S
-                self._was_steady &= phase != Phase.STARTING
-                self._since_s = monotonic()
+            new = old._replace(phase=phase, why=why, seat=seat or old.seat, term=term or old.term)
+            if term or new.phase != old.phase or new.seat != old.seat:
+                self._begin_phase(phase)
             self._work = new
             self._send()
+
+    def _begin_phase(self, phase: Phase) -> None:
+        """Restart the phase's clock, and note whether the service was up for long enough."""
+        if phase == Phase.STARTING:
+            self._was_steady = False
+        elif self._work.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S:
+            self._was_steady = True
+        self._since_s = monotonic()
 
     def describe(self, **fields: Any) -> None:
         """Set these fields of the report. Only a change is sent."""
@@ -94,7 +113,9 @@ class Reporter:
     def descriptor(self) -> int | None:
         """The connection to the agent. The report lists this run for as long as any process has that."""
         link = self._link
-        return link.fileno() if link is not None and link.is_open else None
+        if link is None or not link.is_open:
+            return None
+        return link.fileno()
 
     def on_findings(self, findings: Findings) -> None:
         """Say what the inspection of a tie has found."""
@@ -103,7 +124,7 @@ class Reporter:
             self._send()
 
     def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:
-        """The work has ended. `failure` is empty unless the work itself has failed."""
+        """Say that the work has ended. `failure` is empty unless the work itself has failed."""
         self.tell(Phase.STOPPING)
         if self._work.kind == Kind.SERVICE and failure and not self._was_steady:
             self.on_failed_start(failure)
@@ -118,8 +139,10 @@ class Reporter:
             self._was_steady = True
 
     def on_failed_start(self, why: str) -> None:
+        """Say why the work has not started. A service then counts as unfit on this node."""
         with self._lock:
-            self._work, self._is_unfit = self._work._replace(failure=why), self._work.kind == Kind.SERVICE
+            self._work = self._work._replace(failure=why)
+            self._is_unfit = self._work.kind == Kind.SERVICE
             self._send()
 
     def close(self) -> None:
@@ -129,23 +152,27 @@ class Reporter:
                 self._link.hang_up()
 
     def close_inherited(self) -> None:
-        """After a fork, where another thread may have held the lock. The parent's connection stays."""
-        self._lock = threading.Lock()
+        """Close a child's copy of the connection after a fork. The parent's connection stays."""
+        self._lock = threading.Lock()  # its owner may be a thread that the child lacks
         self._closed.set()
         if self._link is not None:
             self._link.close()
 
     def _stay_connected(self) -> None:
+        """Hear the agent's replies, and connect again after its restart, until `close`."""
         looks = 1
         while not self._closed.wait(backoff_s(looks, _RECONNECT_S, _WITHOUT_AGENT_S)):
             self._reconnect()
-            looks = looks + 1 if self._link is None else 1
-            if (link := self._link) is not None:
-                with suppress(OSError, ValueError):  # another thread has closed the link
-                    link.wait(_WITHOUT_AGENT_S)
+            link = self._link
+            if link is None:
+                looks += 1
+                continue
+            looks = 1
+            with suppress(OSError, ValueError):  # another thread has closed the link
+                link.wait(_WITHOUT_AGENT_S)
 
     def _reconnect(self) -> AgentLink | None:
-        """Returns the link if it is new. Connecting may take a call to Serf, so it takes no lock."""
+        """Connect unless the link is open, and return a new link. A call to Serf must not hold the lock."""
         with self._lock:
             if self._read():
                 return None
@@ -163,7 +190,8 @@ class Reporter:
 
     def _read(self) -> bool:
         """Take the agent's replies. Returns whether the link is open."""
-        if (link := self._link) is None:
+        link = self._link
+        if link is None:
             self._is_unfit = False  # nothing could ever clear it
             return False
         link.notice_hang_up()  # so that no send waits for an agent that hangs
@@ -175,20 +203,30 @@ class Reporter:
         return link.is_open
 
     def _send(self) -> None:
+        """Send the whole report, if the link is open. The caller has the lock."""
         if self._link is not None and self._read():
             work = self._work._replace(phase_s=monotonic() - self._since_s)
             self._link.ask(question(TELL, work.data()), [self._node])
             self._work = self._work._replace(failure="")  # the agent keeps it, until somebody clears it
 
 
+def _origin_of(job: Job) -> Origin:
+    if job.unit:
+        return Origin.TIE
+    if job.is_block:
+        return Origin.BLOCK
+    return Origin.RUN
+
+
 def _definition(job: Job) -> WorkReport:
+    """Return the first report of a job, which is empty for a lock."""
     use = use_of(job)
     if use is None or use.kind is Kind.LOCK:
         return WorkReport()
     return WorkReport(
         role=job.role,
         kind=use.kind,
-        origin=Origin.TIE if job.unit else Origin.BLOCK if job.is_block else Origin.RUN,
+        origin=_origin_of(job),
         command=user_of(job).command,
         lease_s=job.bounds.lease_s,
         seats=job.seats,
