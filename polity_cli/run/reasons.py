@@ -51,7 +51,7 @@ def timed_out(limit_s: float) -> str:
 
 
 def stopped(number: int, code: int) -> str:
-    """The signal `number` asked the run to stop, and the command then ended with `code`."""
+    """Return the reason of a run that the signal `number` has stopped. Its command has ended with `code`."""
     return f"stopped by {signal.Signals(number).name} (exit code {code})"
 
 
@@ -60,27 +60,34 @@ def unhealthy(why: str) -> str:
 
 
 def drained(why: str) -> str:
-    return f"{DRAINED}{why and f': {why}'}"
+    return f"{DRAINED}: {why}" if why else DRAINED
 
 
 def lease_over(holder: str | None) -> str:
-    """Unlike the other reasons, this is given by the run that takes the role over, for its own tenure."""
+    """Return the reason of a take-over. Unlike the others, it stands in the tenure of the next holder."""
     return f"the lease of {holder} was over"
 
 
 class Cause(Enum):
+    """Why a run has ended. `ending_of` finds the cause in a reason, and `_MEANINGS` says what follows."""
+
     ENDED = "ended"
     """The command ended by itself."""
     TIMED_OUT = "timed_out"
     STOPPED = "stopped"
+    """A signal, a shutdown or a person has asked for the stop."""
     UNHEALTHY = "unhealthy"
     DETACHED = "detached"
     KILLED = "killed"
+    """The run has not given its role back itself."""
     NOT_STARTED = "not_started"
     LEASE_OVER = "lease_over"
+    """Another run has taken the role over."""
     UNCONFIRMED = "unconfirmed"
+    """The holder has stopped its work, because it reached no quorum."""
     LOCK_LOST = "lock_lost"
     HOLDER_GONE = "holder_gone"
+    """A node with a table [roles.NAME] has acted, because Serf showed the holder as gone."""
     WATCHDOG_KILLED = "watchdog_killed"
     DRAINED = "drained"
     OTHER = "other"
@@ -166,7 +173,8 @@ _PATTERNS = {
     Cause.DETACHED: DETACHED,
     Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
     Cause.NOT_STARTED: NOT_STARTED,
-    Cause.LEASE_OVER: r"the lease of .*",  # a long name of a node cuts the end off
+    # A long name of a node cuts the end off, and a job's note may follow. `polity slots` says "is over".
+    Cause.LEASE_OVER: r"the lease of .*(?: was over| is over|\.\.\.).*",
     Cause.UNCONFIRMED: f"{UNCONFIRMED}.*",
     Cause.LOCK_LOST: f"{LOCK_LOST}.*",
     Cause.HOLDER_GONE: f"{HOLDER_GONE} .*",
@@ -176,10 +184,12 @@ _PATTERNS = {
 
 
 def ending_of(reason: str) -> Ending:
-    """Recognise a reason of the log."""
+    """Return what a reason of the log says. No other code may conclude anything from such a text."""
     if reason.startswith((SHUTDOWN, BY_PERSON, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():
-        if found := re.fullmatch(pattern, reason):
-            return Ending(cause, int(found[1]) if found.groups() else None)
+        found = re.fullmatch(pattern, reason)
+        if found is not None:
+            code = int(found[1]) if found.groups() else None
+            return Ending(cause, code)
     return Ending(Cause.OTHER)

@@ -5,8 +5,10 @@ import signal
 import pytest
 
 from polity_cli.consensus.tenure import usable_reason
+from polity_cli.run.job import Job
 from polity_cli.run.reasons import Cause, Ending, ending_of, lease_over
 from polity_cli.run.slots.runs import slot_runs
+from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.work import Ended
 from tests.run.slots.test_runs import log
 
@@ -57,6 +59,8 @@ def test_a_reason_is_read_as_it_was_meant(ended, reason, ending, own_code, fate)
         ("left held by an earlier run", Cause.KILLED),
         ("the lease of n1 was over [cron @daily; command 00ff]", Cause.LEASE_OVER),
         (usable_reason(lease_over("n" * 128)), Cause.LEASE_OVER),
+        (noted(Job("job", ("true",), slot="7"), lease_over("n" * 128)), Cause.LEASE_OVER),
+        ("the lease of the rack ends", Cause.OTHER),
         ("unhealthy: the command ended with 0", Cause.UNHEALTHY),
         ("the command ended with luck", Cause.OTHER),
         ("", Cause.OTHER),
