@@ -1,35 +1,31 @@
 """`polity log ROLE`."""
 
-import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 import click
 
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.blocked import note_on_block
-from polity_cli.cli.invocation import open_invocation
+from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, cached_option, with_options
 from polity_cli.cli.results import FROM_LEDGER, local_time
 from polity_cli.cli.terminal import printable
 from polity_cli.client.explain import never_held
 from polity_cli.client.local import known_history
-from polity_cli.client.session import Session
-from polity_cli.consensus.history import HOLDER_GONE, HistoryEntry, lacks_start, missing
-from polity_cli.consensus.tenure import LEASED, check_role
-from polity_cli.run.reasons import CLOSED, LEFT_HELD, NOT_STARTED, RUN_STARTS, lease_over
+from polity_cli.consensus.history import HistoryEntry, missing
+from polity_cli.consensus.tenure import check_role
+from polity_cli.run.reasons import CLOSED, FORMER_RUN_STARTS, LEFT_HELD, NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.attempts import split_attempt
-from polity_cli.run.slots.slot_user import split_note
+from polity_cli.run.slots.slot_user import SlotUser, split_note
+from polity_cli.status.role_log import Move, RoleLog, move_of, read_log
 from polity_cli.status.work_events import WorkEvent, work_events
-from polity_cli.system.clock import Deadline, utc
+from polity_cli.system.clock import utc
 
-_TAKE_OVER = "by a take-over"
-_TAKE_OVER_REASON = re.compile(f"{lease_over('.+')}|{HOLDER_GONE} for .+ s")
-_FORMER_RUN_STARTS = "polity run begins a term of its own"
-"""What earlier versions write for RUN_STARTS."""
 _STARTED_HERE = "the node already held the role, and takes a new term for its work"
 _PLAIN = {
     RUN_STARTS: _STARTED_HERE,
-    _FORMER_RUN_STARTS: _STARTED_HERE,
+    FORMER_RUN_STARTS: _STARTED_HERE,
     CLOSED: "the Python program stopped its work, and gave the role back",
     LEFT_HELD: "given back after the holder's polity process was killed, or its machine went down",
     NOT_STARTED: "given back before the work had started",
@@ -66,52 +62,71 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """
     check_role(role)
     with open_invocation("log", options) as invocation:
-        note, term = "", 0
-        events: list[WorkEvent] = []
         if cached:
-            node, ledger = invocation.open_ledger()
-            entries = known_history(ledger, role, limit=limit)
-            note = f"from the ledger of {node}, which may lack some terms"
-        else:
-            session = invocation.connect()
-            term, entries = invocation.with_retries(lambda: _ask(session, role, limit, invocation.deadline))
-            if entries and entries[0].term == term:
-                note = note_on_block(session, role, entries[0].holder, invocation.deadline)
-            if any(entry.claim.startswith(LEASED) and not entry.slot for entry in entries):
-                events = work_events(session, role, limit, invocation.deadline)
-                events = [event for event in events if event.at >= entries[-1].at]
-        lacks_early = lacks_start(entries, limit) or (term > 0 and not entries)
-        data = {
-            "role": role,
-            "outcome": "told" if entries or term else "vacant",
-            "tenures": [_row(entries, index) for index in reversed(range(len(entries)))],
-            "events": [{"seen": utc(at), "node": node, "text": text} for at, node, text in events],
-            "missing": missing(entries)[::-1],
-            "lacks_early_terms": lacks_early,
-            "source": "ledger" if cached else "quorum",
-            "seconds": invocation.seconds(),
-        }
-        if not entries and not term:
-            return invocation.report(Answer(data, error=never_held(role, FROM_LEDGER if cached else "")))
-        lines = _lines(entries, events) if entries else []
-        if lacks_early:
-            who = "this ledger lacks" if cached else "no answering voter knows"
-            lines.insert(0, f"...  earlier terms that {who}")
-        if term > (entries[0].term if entries else 0):
-            lines.append(f"...  the role is in term {term} now")
-        return invocation.report(Answer(data, "\n".join(lines), note=note))
+            return invocation.report(_from_ledger(invocation, role, limit))
+        return invocation.report(_from_quorum(invocation, role, limit))
 
 
-def _ask(session: Session, role: str, limit: int, deadline: Deadline) -> tuple[int, list[HistoryEntry]]:
-    """Return the current term, or 0 if it is unknown or the role is unused, and the log."""
-    name, outcome = session.who_is_meant(role, deadline=deadline)
-    current = outcome.tenure
-    entries = session.tenures(name, current=current, limit=limit, fills_gaps=True, deadline=deadline)
-    return 0 if current is None or current.is_unused else current.term, entries
+class _Found(NamedTuple):
+    """`note` goes to stderr."""
+
+    log: RoleLog
+    events: Sequence[WorkEvent] = ()
+    note: str = ""
+    is_cached: bool = False
 
 
-def _row(entries: Sequence[HistoryEntry], index: int) -> dict[str, object]:
-    entry = entries[index]
+def _from_ledger(invocation: Invocation, role: str, limit: int) -> Answer:
+    node, ledger = invocation.open_ledger()
+    role_log = RoleLog(known_history(ledger, role, limit=limit))
+    note = f"from the ledger of {node}, which may lack some terms"
+    return _answer(invocation, role, limit, _Found(role_log, note=note, is_cached=True))
+
+
+def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
+    session = invocation.connect()
+    role_log = invocation.with_retries(lambda: read_log(session, role, limit, invocation.deadline))
+    note = ""
+    if role_log.entries and role_log.newest_term == role_log.term:
+        note = note_on_block(session, role, role_log.entries[0].holder, invocation.deadline)
+    events = work_events(session, role, role_log, limit, invocation.deadline)
+    return _answer(invocation, role, limit, _Found(role_log, events, note))
+
+
+def _answer(invocation: Invocation, role: str, limit: int, found: _Found) -> Answer:
+    role_log = found.log
+    data = {
+        "role": role,
+        "outcome": "vacant" if role_log.is_empty else "told",
+        "tenures": [_row(entry, earlier) for entry, earlier in _oldest_first(role_log.entries)],
+        "events": [{"seen": utc(event.at), "node": event.node, "text": event.text} for event in found.events],
+        "missing": missing(role_log.entries)[::-1],
+        "lacks_early_terms": role_log.lacks_early_terms(limit),
+        "source": "ledger" if found.is_cached else "quorum",
+        "seconds": invocation.seconds(),
+    }
+    if role_log.is_empty:
+        return Answer(data, error=never_held(role, FROM_LEDGER if found.is_cached else ""))
+    lines = []
+    if role_log.lacks_early_terms(limit):
+        who = "this ledger lacks" if found.is_cached else "no answering voter knows"
+        lines.append(f"...  earlier terms that {who}")
+    if role_log.entries:
+        lines += _lines(role_log.entries, found.events)
+    if role_log.term > role_log.newest_term:
+        lines.append(f"...  the role is in term {role_log.term} now")
+    return Answer(data, "\n".join(lines), note=found.note)
+
+
+def _oldest_first(entries: Sequence[HistoryEntry]) -> Iterator[tuple[HistoryEntry, HistoryEntry | None]]:
+    """Yield each entry with the entry before it. `entries` are newest first."""
+    earlier = None
+    for entry in reversed(entries):
+        yield entry, earlier
+        earlier = entry
+
+
+def _row(entry: HistoryEntry, earlier: HistoryEntry | None) -> dict[str, object]:
     return {
         "term": entry.term,
         "holder": entry.holder,
@@ -119,49 +134,52 @@ def _row(entries: Sequence[HistoryEntry], index: int) -> dict[str, object]:
         "reason": entry.reason,
         "slot": entry.slot or None,
         "transferred": entry.is_transfer,
-        "taken_over": _how(entries, index) == _TAKE_OVER,
+        "taken_over": move_of(entry, earlier) is Move.TAKE_OVER,
     }
 
 
-def _how(entries: Sequence[HistoryEntry], index: int) -> str:
-    """How a role got its holder without a vacancy. For the voters, each of these ways is a transfer."""
-    entry, reason = entries[index], split_note(entries[index].reason)[0]
-    before = next((it.holder for it in entries[index + 1 : index + 2] if it.term == entry.term - 2), None)
-    is_by_run = entry.claim.startswith(LEASED)
-    if not entry.is_transfer or before == entry.holder or reason in (RUN_STARTS, _FORMER_RUN_STARTS):
-        return ""
-    if _TAKE_OVER_REASON.fullmatch(reason) or (is_by_run and before):
-        return _TAKE_OVER
-    return "" if is_by_run else "by a transfer"
-
-
-def _details(entry: HistoryEntry) -> list[str]:
-    """The reason and the slot. Of a job's note, only the cron line means something to a reader."""
-    reason, job = split_note(entry.reason)
-    details = [_PLAIN.get(reason, reason)] if reason else []
-    if entry.slot:
-        slot, attempt = split_attempt(entry.slot)
-        details.append(f"attempt {attempt} for the slot {slot}" if attempt > 1 else f"for the slot {slot}")
-        if job and job.line and not job.line.startswith("#"):
-            details[-1] += f" of '{job.line}'"
-    return [printable(detail) for detail in details]
-
-
 def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) -> list[str]:
-    """Return the table of tenures, oldest first. `entries` are newest first."""
-    names = [printable(entry.holder) if entry.holder else "vacant" for entry in entries]
-    width, digits = max(map(len, names)), len(str(entries[0].term))
+    """Return the table of tenures and events, oldest first. `entries` are newest first."""
+    digits = len(str(entries[0].term))
+    width = max(len(_holder_of(entry)) for entry in entries)
+
+    def line(term: str, at: int, node: str, text: str) -> str:
+        return f"{term:>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}".rstrip()
+
     lines = []
     pending = list(events)
-    for index, (entry, name) in reversed(list(enumerate(zip(entries, names, strict=True)))):
-        if missing(entries[index : index + 2]):
+    for entry, earlier in _oldest_first(entries):
+        while earlier is not None and pending and pending[0].at < entry.at:
+            lines.append(line("", *pending.pop(0)))
+        if earlier is not None and missing([entry, earlier]):
             lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
-        details = _details(entry)
-        details += [how] if (how := _how(entries, index)) else []
-        lines.append(
-            f"{entry.term:>{digits}}  {local_time(entry.at)}  {name:<{width}}  {'; '.join(details)}".rstrip()
-        )
-        while pending and (index == 0 or pending[0].at < entries[index - 1].at):
-            at, node, text = pending.pop(0)
-            lines.append(f"{'':>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}")
-    return lines
+        lines.append(line(str(entry.term), entry.at, _holder_of(entry), _details(entry, earlier)))
+    return lines + [line("", *event) for event in pending]
+
+
+def _holder_of(entry: HistoryEntry) -> str:
+    return printable(entry.holder) if entry.holder else "vacant"
+
+
+def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
+    """Return the reason of a tenure, its slot, and how the role has moved."""
+    reason, job = split_note(entry.reason)
+    details = []
+    if reason:
+        details.append(_PLAIN.get(reason, reason))
+    if entry.slot:
+        details.append(_slot_text(entry.slot, job))
+    if move := move_of(entry, earlier):
+        details.append(move.value)
+    return "; ".join(details)
+
+
+def _slot_text(recorded: str, job: SlotUser | None) -> str:
+    """Describe a slot. Of a job's note, only a cron line that is no digest means something to a reader."""
+    slot, attempt = split_attempt(recorded)
+    text = f"for the slot {slot}"
+    if attempt > 1:
+        text = f"attempt {attempt} {text}"
+    if job and job.line and not job.line.startswith("#"):
+        text += f" of '{job.line}'"
+    return text

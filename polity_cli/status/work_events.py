@@ -15,6 +15,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run import pins, reasons
+from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
 
 _SHOWN = (reasons.WORK_KILLED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
@@ -28,8 +29,12 @@ class WorkEvent(NamedTuple):
     text: str
 
 
-def work_events(session: Session, seat: str, limit: int, deadline: Deadline) -> list[WorkEvent]:
-    """Return the latest events, oldest first, as far as the voters and the nodes answer."""
+def work_events(
+    session: Session, seat: str, role_log: RoleLog, limit: int, deadline: Deadline
+) -> list[WorkEvent]:
+    """Return the events since the start of `role_log`, oldest first, as far as voters and nodes answer."""
+    if not role_log.may_be_of_a_tie:
+        return []
     events: list[WorkEvent] = []
     with suppress(PolityError):
         lock = session.tenure_of(lock_of(seat), deadline=deadline)
@@ -37,6 +42,7 @@ def work_events(session: Session, seat: str, limit: int, deadline: Deadline) -> 
             log = session.tenures(lock_of(seat), current=lock, limit=2 * limit, deadline=deadline)
             events += events_in(log)
             events += list(_reported_kills(session, seat, events, deadline))
+    events = [event for event in events if event.at >= role_log.entries[-1].at]
     return sorted(events, key=lambda event: event.at)
 
 

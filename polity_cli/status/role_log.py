@@ -1,0 +1,75 @@
+"""Reads the log of a role for `polity log`, and says how each holder got the role."""
+
+from enum import Enum
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry, lacks_start
+from polity_cli.consensus.tenure import LEASED
+from polity_cli.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of
+from polity_cli.run.slots.slot_user import split_note
+from polity_cli.system.clock import Deadline
+
+
+class RoleLog(NamedTuple):
+    """The latest terms of a role, newest first."""
+
+    entries: list[HistoryEntry]
+    term: int = 0
+    """The current term; 0 if no quorum has named it, or the role is unused."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no node ever held the role, as far as is known."""
+        return not self.entries and not self.term
+
+    @property
+    def newest_term(self) -> int:
+        """The term of the newest entry, or 0."""
+        return self.entries[0].term if self.entries else 0
+
+    @property
+    def may_be_of_a_tie(self) -> bool:
+        """Whether a run without a slot has held the role. Only then may the role have a work lock."""
+        return any(entry.claim.startswith(LEASED) and not entry.slot for entry in self.entries)
+
+    def lacks_early_terms(self, limit: int) -> bool:
+        """Return whether the log has fewer than `limit` entries, although the role had earlier terms."""
+        if not self.entries:
+            return self.term > 0
+        return lacks_start(self.entries, limit)
+
+
+class Move(Enum):
+    """How a role got its holder without a vacancy. For the voters, both are transfers."""
+
+    TAKE_OVER = "by a take-over"
+    TRANSFER = "by a transfer"
+
+
+def read_log(session: Session, role: str, limit: int, deadline: Deadline) -> RoleLog:
+    """Ask a quorum for the last `limit` terms of a role. Raises PolityError."""
+    name, outcome = session.who_is_meant(role, deadline=deadline)
+    current = outcome.tenure
+    entries = session.tenures(name, current=current, limit=limit, fills_gaps=True, deadline=deadline)
+    if current is None or current.is_unused:
+        return RoleLog(entries)
+    return RoleLog(entries, current.term)
+
+
+def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> Move | None:
+    """Return how the role has moved to the holder of `entry`; None after a vacancy, or if it has stayed."""
+    if not entry.is_transfer:
+        return None
+    previous = None
+    if earlier is not None and earlier.term == entry.term - 2:  # a transfer skips a term
+        previous = earlier.holder
+    reason, _ = split_note(entry.reason)
+    if previous == entry.holder or reason in (RUN_STARTS, FORMER_RUN_STARTS):
+        return None
+    if ending_of(reason).is_lost_lease:
+        return Move.TAKE_OVER
+    if not entry.claim.startswith(LEASED):
+        return Move.TRANSFER
+    # A run transfers a role only to its own node, so it has either taken the role over, or held it.
+    return Move.TAKE_OVER if previous else None
