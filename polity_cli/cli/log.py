@@ -27,7 +27,7 @@ _PLAIN = {
     RUN_STARTS: _STARTED_HERE,
     FORMER_RUN_STARTS: _STARTED_HERE,
     CLOSED: "the Python program stopped its work, and gave the role back",
-    LEFT_HELD: "given back after the holder's polity process was killed, or its machine went down",
+    LEFT_HELD: "given back late: the holder had no quorum, polity was killed there, or the machine went down",
     NOT_STARTED: "given back before the work had started",
 }
 """What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""
@@ -54,7 +54,8 @@ _PLAIN = {
 def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
 
-    Lines without a term show when the work of a service was killed, pinned, unpinned or unblocked.
+    Lines without a term show when the work of a service was killed, pinned, unpinned, blocked or unblocked,
+    and when each node last stopped it for lack of a quorum.
 
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is

@@ -97,6 +97,8 @@ class Board:
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
+        if not new.unconfirmed_term:  # a `polity run` ends with its quorum, and its successor knows nothing
+            new = new._replace(unconfirmed_term=old.unconfirmed_term, unconfirmed_at=old.unconfirmed_at)
         if new.members:
             self._forget_former_roles(new)
         self._remembered[new.role] = new
@@ -176,7 +178,13 @@ class Board:
         now_s, rest = monotonic(), dict(self._remembered)
         for work, since_s, *_ in self._entries.values():
             rest.pop(work.role, None)
-            yield work._replace(phase_s=now_s - since_s, failure=self._failure_of(work.role))
+            remembered = self._remembered.get(work.role, WorkReport())
+            yield work._replace(
+                phase_s=now_s - since_s,
+                failure=remembered.failure,
+                unconfirmed_term=remembered.unconfirmed_term,
+                unconfirmed_at=remembered.unconfirmed_at,
+            )
         for added in self._found.work:
             told = rest.pop(added.role, added)
             yield added._replace(

@@ -186,6 +186,8 @@ class Run:
         if ended.has_cut_children:
             self._reporter.describe(children_ended_in=self.job.slot)
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
+        if ended.has_lost_quorum:
+            self._reporter.on_lost_quorum(held.tenure.term)
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):

@@ -133,6 +133,10 @@ class Reporter:
                 self._work = self._work._replace(succeeded_at=int(time()))
                 self._send()
 
+    def on_lost_quorum(self, term: int) -> None:
+        """Say that the work of this term was stopped for lack of a quorum, which no voter could log."""
+        self.describe(unconfirmed_term=term, unconfirmed_at=int(time()))
+
     def excuse_start(self) -> None:
         """Do not count the coming end as a failed start. The run checks its cause before it stands by."""
         with self._lock:

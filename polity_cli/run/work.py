@@ -62,6 +62,12 @@ class Ended(NamedTuple):
         return bool(self.code or self.lost or self.unhealthy)
 
     @property
+    def has_lost_quorum(self) -> bool:
+        """Whether the work was stopped because no quorum has confirmed its role, or its work lock."""
+        ending = reasons.ending_of(self.lost.removeprefix(reasons.LOCK_LOST))
+        return ending.cause is reasons.Cause.UNCONFIRMED
+
+    @property
     def own_failure(self) -> str:
         """Why the work has failed by itself, in full; "" if it has not, or was only stopped."""
         if self.unhealthy:

@@ -1,11 +1,13 @@
-"""What has happened to the work of a tie beside the changes of its role: kills, pins and unblocks.
+"""What has happened to the work of a service beside the changes of its role.
 
-A role often moves before its work has stopped, so these come from the log of the work lock. A node that was
-cut off could not write to that log, and has its latest kill in its report.
+A role often moves before its work has stopped, so kills, pins, blocks and unblocks come from the log of the
+work lock. A node that was cut off could write to no log. It has its latest kill, and its latest loss of the
+quorum, in its report.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from time import time
 from typing import NamedTuple
 
 from polity_cli.client.reports import read_reports
@@ -15,10 +17,14 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run import pins, reasons
+from polity_cli.status.blocks import Block, blocks_in
+from polity_cli.status.judge_nodes import duration
 from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
+from polity_cli.wire.report import NodeReport
 
 _SHOWN = (reasons.WORK_KILLED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
+_LOST_QUORUM = "stopped the work, because this node reached no quorum"
 
 
 class WorkEvent(NamedTuple):
@@ -37,13 +43,35 @@ def work_events(
         return []
     events: list[WorkEvent] = []
     with suppress(PolityError):
-        lock = session.tenure_of(lock_of(seat), deadline=deadline)
-        if not lock.is_unused:
-            log = session.tenures(lock_of(seat), current=lock, limit=2 * limit, deadline=deadline)
-            events += events_in(log)
-            events += list(_reported_kills(session, seat, events, deadline))
+        lock_log = _read_lock_log(session, seat, limit, deadline)
+        events += map(_event_of, blocks_in(role_log.entries, lock_log, int(time())))
+        events += events_in(lock_log)
+        if lock_log or any(map(_may_hide_lost_quorum, role_log.entries)):
+            role, _ = split_seat(seat)
+            reports = read_reports(session, roles=[seat, role], fresh_s=None, deadline=deadline)
+            kills = list(_reported_kills(reports, events))
+            events += kills
+            events += lost_quorums(reports, role_log.entries)
     events = [event for event in events if event.at >= role_log.entries[-1].at]
     return sorted(events, key=lambda event: event.at)
+
+
+def _read_lock_log(session: Session, seat: str, limit: int, deadline: Deadline) -> list[HistoryEntry]:
+    """Return the log of the seat's work lock, which only a tie has. Raises PolityError."""
+    lock = session.tenure_of(lock_of(seat), deadline=deadline)
+    if lock.is_unused:
+        return []
+    return session.tenures(lock_of(seat), current=lock, limit=2 * limit, deadline=deadline)
+
+
+def _event_of(block: Block) -> WorkEvent:
+    if block.until is None:
+        text = "blocked since then, because the work may still be on this node"
+    else:
+        text = (
+            f"blocked for {duration(block.until - block.since)}, because the work might still be on this node"
+        )
+    return WorkEvent(block.since, block.node, text)
 
 
 def events_in(log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
@@ -54,12 +82,26 @@ def events_in(log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
             yield WorkEvent(entry.at, entry.holder or holders.get(entry.term - 1) or "", entry.reason)
 
 
-def _reported_kills(
-    session: Session, seat: str, logged: Sequence[WorkEvent], deadline: Deadline
-) -> Iterator[WorkEvent]:
-    reports = read_reports(session, roles=[seat, split_seat(seat)[0]], fresh_s=None, deadline=deadline)
+def _reported_kills(reports: Mapping[str, NodeReport], logged: Sequence[WorkEvent]) -> Iterator[WorkEvent]:
+    """Yield the kills that are in the reports, but not among the `logged` events."""
     for node, report in reports.items():
-        kills = [event.at for event in logged if (event.node, event.text) == (node, reasons.WORK_KILLED)]
+        kills = [event.at for event in logged if event.node == node and event.text == reasons.WORK_KILLED]
         for work in report.work:
             if work.killed_at and work.killed_at > max(kills, default=0) + 1:  # clocks tick apart
                 yield WorkEvent(work.killed_at, node, reasons.WORK_KILLED)
+
+
+def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
+    """Return whether a term has ended without its holder's word, as after a crash and after a cut alike."""
+    ending = reasons.ending_of(entry.reason)
+    return ending.is_lost_lease or ending.cause is reasons.Cause.KILLED
+
+
+def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
+    """Yield an event for each term in the log whose holder reports that it has lost the quorum."""
+    for entry in role_log:
+        report = reports.get(entry.holder or "", NodeReport())
+        for work in report.work:
+            if work.unconfirmed_term == entry.term:
+                at = max(work.unconfirmed_at, entry.at)  # the node's clock may be behind
+                yield WorkEvent(at, str(entry.holder), _LOST_QUORUM)

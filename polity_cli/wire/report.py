@@ -115,6 +115,9 @@ class WorkReport(NamedTuple):
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
     killed_at: int = 0
     """When this supervisor last had to kill its work."""
+    unconfirmed_term: int = 0
+    unconfirmed_at: int = 0
+    """The latest term in which the node has stopped the service for lack of a quorum, and when it did."""
     can_reload: bool = False
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
     reload_error: str = ""

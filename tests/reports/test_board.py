@@ -41,6 +41,14 @@ def run(board, work):
     return heard
 
 
+def test_a_lost_quorum_outlasts_its_run(board):
+    run(board, WEB._replace(unconfirmed_term=7, unconfirmed_at=900))
+    with board.connection() as tell:
+        tell(WEB.data(), print)
+        [work] = report(board).work
+    assert (work.unconfirmed_term, work.unconfirmed_at) == (7, 900)
+
+
 def test_only_supervisors_hear_the_log_level_and_each_change_of_it(board):
     board.announce_log_level("info")
     assert run(board, WEB) == [{"is_unfit": False}]

@@ -1,0 +1,81 @@
+"""Finds the blocks of a service in two logs: the role had left a node, and the work lock stayed there.
+
+Nothing records a block, because its node may be dead. So a very slow stop looks the same.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.tenure import LEASED, PAUSED
+from polity_cli.run.reasons import UNBLOCKED, ending_of
+from polity_cli.status.work import HAND_OVER_S
+
+
+class Block(NamedTuple):
+    """A time in which no node could start, because the work might be on `node`. The times are Unix times."""
+
+    node: str
+    since: int
+    until: int | None
+    """None if the block lasts."""
+
+
+class _Stay(NamedTuple):
+    """The terms in a row in which one node had the work lock. A pin and its end begin new terms."""
+
+    node: str
+    since: int
+    can_lapse: bool
+    end: HistoryEntry | None = None
+
+    @property
+    def was_unblocked(self) -> bool:
+        return self.end is not None and self.end.reason.startswith(UNBLOCKED)
+
+
+def blocks_in(
+    role_log: Sequence[HistoryEntry], lock_log: Sequence[HistoryEntry], now: int
+) -> Iterator[Block]:
+    """Yield the blocks, oldest first. Both logs are newest first."""
+    for stay in _stays(lock_log):
+        until = None if stay.end is None else stay.end.at
+        shortest_s = 1 if stay.was_unblocked else HAND_OVER_S
+        later = _terms_after(stay.node, role_log, up_to=(until or now) - shortest_s)
+        if later and later[0].at >= stay.since and _has_held_back(stay, later):
+            yield Block(stay.node, later[0].at, until)
+
+
+def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_Stay]:
+    """Yield the stays of the work lock, oldest first."""
+    stay = None
+    for entry in reversed(lock_log):
+        if stay is not None and entry.holder != stay.node:
+            yield stay._replace(end=entry)
+            stay = None
+        if entry.holder is not None:
+            since = entry.at if stay is None else stay.since
+            stay = _Stay(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
+    if stay is not None:
+        yield stay
+
+
+def _terms_after(node: str, role_log: Sequence[HistoryEntry], up_to: int) -> list[HistoryEntry]:
+    """Return the terms that have followed the node's last term, oldest first, as of the time `up_to`."""
+    later: list[HistoryEntry] = []
+    for entry in role_log:
+        if entry.at > up_to:
+            continue
+        if entry.holder == node:
+            return later
+        later.insert(0, entry)
+    return []
+
+
+def _has_held_back(stay: _Stay, later: Sequence[HistoryEntry]) -> bool:
+    """Return whether the lock was in force. That of a dead node also stays while no other node wants it."""
+    if stay.was_unblocked or not stay.can_lapse:
+        return True
+    if any(entry.holder not in (None, PAUSED) for entry in later):  # that node has waited
+        return True
+    return not ending_of(later[0].reason).is_withdrawn  # a node that gives its role back is alive

@@ -1,0 +1,84 @@
+"""The lines without a term in `polity log`: blocks, and losses of the quorum."""
+
+import pytest
+
+from polity_cli.consensus.history import entry_of
+from polity_cli.consensus.tenure import PAUSED, Tenure, leased_claim
+from polity_cli.run import reasons
+from polity_cli.run.work import Ended
+from polity_cli.status.blocks import Block, blocks_in
+from polity_cli.status.work_events import lost_quorums
+from polity_cli.wire.report import NodeReport, WorkReport
+
+NOW = 1000
+UNBLOCKED = f"{reasons.UNBLOCKED}n3"
+
+
+def log(*terms, is_leased=True):
+    """Each term is a time, a holder and perhaps a reason, oldest first."""
+    claim = leased_claim(b"claim---") if is_leased else b"claim---"
+    entries = [
+        entry_of(Tenure(term, holder, claim), at, is_chosen=True, reason="".join(reason))
+        for term, (at, holder, *reason) in enumerate(terms, 1)
+    ]
+    return entries[::-1]
+
+
+STOPPED = log((10, "n1"), (100, None, reasons.BY_PERSON))
+RECALLED = log((10, "n1"), (100, None), (500, "n2"))
+MOVED = log((10, "n1"), (100, "n2"))
+CASES = {
+    "a quick hand-over": (MOVED, log((10, "n1"), (109, None), (109, "n2")), []),
+    "a standby has waited": (MOVED, log((10, "n1"), (110, None), (110, "n2")), [Block("n1", 100, 110)]),
+    "a standby waits": (MOVED, log((10, "n1")), [Block("n1", 100, None)]),
+    "a quick unblock": (MOVED, log((10, "n1"), (103, None, UNBLOCKED)), [Block("n1", 100, 103)]),
+    "a pin in between": (MOVED, log((10, "n1"), (150, "n1"), (200, None)), [Block("n1", 100, 200)]),
+    "the only node cannot stop": (STOPPED, log((10, "n1"), (200, None)), [Block("n1", 100, 200)]),
+    "the only node starts again": (
+        log((10, "n1"), (100, None, reasons.unhealthy("it has ended")), (200, "n1")),
+        log((10, "n1"), (200, None), (200, "n1")),
+        [Block("n1", 100, 200)],
+    ),
+    "a short term long after another": (
+        log((10, "n1"), (100, None, reasons.BY_PERSON), (500, "n1"), (502, None, reasons.BY_PERSON)),
+        log((10, "n1"), (100, None), (500, "n1"), (502, None)),
+        [],
+    ),
+    "nobody wants a dead node's lock": (RECALLED, log((10, "n1"), (501, "n2")), []),
+    "a dead node's role is paused": (log((10, "n1"), (100, PAUSED)), log((10, "n1")), []),
+    "a dead node's lock cannot lapse": (
+        RECALLED,
+        log((10, "n1"), (501, None), is_leased=False),
+        [Block("n1", 100, 501)],
+    ),
+    "the holder works": (log((10, "n1")), log((10, "n1")), []),
+    "the role's log begins later": (log((100, "n2")), log((10, "n1"), (200, None)), []),
+}
+
+
+@pytest.mark.parametrize(("role_log", "lock_log", "blocks"), CASES.values(), ids=CASES)
+def test_a_block_is_a_work_lock_that_outstays_its_role(role_log, lock_log, blocks):
+    assert list(blocks_in(role_log, lock_log, NOW)) == blocks
+
+
+@pytest.mark.parametrize(
+    ("node", "term", "at", "shown"),
+    [("n1", 1, 50, [50]), ("n1", 1, 5, [10]), ("n2", 1, 50, []), ("n1", 2, 50, []), ("n1", 0, 0, [])],
+)
+def test_a_lost_quorum_shows_within_the_term_of_the_node_that_reports_it(node, term, at, shown):
+    report = NodeReport(work=(WorkReport("web", unconfirmed_term=term, unconfirmed_at=at),))
+    assert [event.at for event in lost_quorums({node: report}, MOVED)] == shown
+
+
+@pytest.mark.parametrize(
+    ("lost", "is_quorum"),
+    [
+        ("no quorum has confirmed it for 6 s", True),
+        ("its work lock is lost: no quorum has confirmed it for 6 s", True),
+        ("its work lock is lost: it is vacant (term 4)", False),
+        ("n2 holds it (term 3)", False),
+        ("", False),
+    ],
+)
+def test_only_silence_counts_as_a_lost_quorum(lost, is_quorum):
+    assert Ended(122, lost).has_lost_quorum == is_quorum
