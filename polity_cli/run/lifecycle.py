@@ -53,7 +53,7 @@ from polity_cli.errors import (
 from polity_cli.run import left_over, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import is_outlived, wait_for_runs
+from polity_cli.run.handover import Wait, is_outlived, wait_for_runs
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.nesting import is_inside_run
@@ -72,6 +72,7 @@ from polity_cli.run.waiter import Waiter
 from polity_cli.run.work import Ended, Work
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
+from polity_cli.system.log import logger
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.wire.report import Phase
@@ -169,7 +170,9 @@ class Run:
                     self._unlock()
                 except PolityError as error:
                     if not self._may_retry(error):
+                        logger.debug("%s: makes no further attempt after this: %s", self.job.role, error)
                         raise
+                    logger.debug("%s: will try again after this: %s", self.job.role, error)
                     self._stand_back(error)
                 self._waiter.sleep(has_role=self.held is not None)
             raise not_started()
@@ -191,6 +194,7 @@ class Run:
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
+            logger.debug("%s: keeps it, because of --keep: %s", held.job.role, ended.reason)
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
@@ -473,6 +477,7 @@ class Run:
             raise
         if tenure is None:
             return None
+        logger.debug("%s: has won term %d, because a quorum has accepted that", job.role, tenure.term)
         return self._begin_tenure(session, lock, tenure)
 
     def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
@@ -576,6 +581,8 @@ class Run:
             self._earlier_until_s = until_s
         left_s = self._earlier_until_s - boottime_s()
         if left_s <= 0:
+            why = _why_free(held.tenure, wait)
+            logger.debug("%s: waits for no earlier work in term %d, because %s", role, term, why)
             self._ended_up_to[role] = term  # this term's command has not started yet
             return False
         where = f" on {wait.node}" if wait.node else ""
@@ -607,8 +614,16 @@ class Run:
         deadline = Deadline(self.job.query_timeout_s)
         current = held.use_slot(session, deadline) if self.job.slot else held.confirm(session, deadline)
         if held.is_held_in(current):
+            lease_s = self.job.bounds.lease_s
+            logger.debug(
+                "%s: may start, because a quorum has a lease of %d s, and shows %s",
+                self.job.role,
+                lease_s,
+                current,
+            )
             self.held = held._replace(tenure=current, confirmed_s=asked_s)
             return self.held
+        logger.debug("%s: does not start, because a quorum shows %s", self.job.role, current)
         held.note_end()  # other nodes need not wait for the lease
         self.held = None
         leave_term(held.lock, self.job.role, self.node, current)
@@ -635,6 +650,8 @@ class Run:
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
     ) -> None:
         """Give the role back. A failure is only reported, because this node's voter retries."""
+        work = "has ended" if released else "may still run, here or elsewhere"
+        logger.debug("%s: gives term %d back: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:
             with self._frontend.giving_back(held) as stop:
                 self.given_back = held.give_back(
@@ -658,6 +675,17 @@ class Run:
     def _stop_reporting(self) -> None:
         if self._owns_reporter:
             self._reporter.close()
+
+
+def _why_free(tenure: Tenure, wait: Wait) -> str:
+    """Return why the winner of this tenure need not wait any longer, for the log."""
+    if tenure.term <= 1:
+        return "no node has held the role before"
+    if tenure.released:
+        return "the last holder gave the role back after its work had ended"
+    if wait.left_s:
+        return "the lease that ran at the win is over"
+    return "a quorum knows of no lease under which work still runs"
 
 
 def not_started() -> PolityError:

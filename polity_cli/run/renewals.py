@@ -32,6 +32,7 @@ class Renewals:
         self._wake = wake
         self._tolerates = tolerates
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
+        self._order = Order.GO_ON
 
     def put(self, asked_s: float, answer: Tenure | PolityError) -> None:
         """Queue an answer for the next `step`. Any thread may call this."""
@@ -44,7 +45,11 @@ class Renewals:
             asked_s, answer = self._answers.popleft()
             if isinstance(answer, PolityError) or not self._sets_aside(answer):
                 self.holder.on_answer(asked_s, answer, boottime_s())
-        return self.holder.step(boottime_s())
+        order = self.holder.step(boottime_s())
+        if order is not self._order:
+            self._order = order
+            self._log_order(order)
+        return order
 
     def continued_in(self, tenure: Tenure) -> "Renewals":
         """Stop, and return the running renewals of a later tenure of this node, for the same holder."""
@@ -54,6 +59,17 @@ class Renewals:
         renewals = Renewals(held, self.holder, self._wake, self._tolerates)
         renewals.confirmer.start()
         return renewals
+
+    def _log_order(self, order: Order) -> None:
+        holder = self.holder
+        logger.debug(
+            "%s: the order for the work of term %d is to %s: %s. The lease covers it for %.1f s more",
+            self.held.job.role,
+            self.held.tenure.term,
+            order.value,
+            holder.lost or holder.unhealthy or "a stop was asked for, or the time limit is reached",
+            holder.covered_until_s - boottime_s(),
+        )
 
     def _sets_aside(self, tenure: Tenure) -> bool:
         """Return whether the holder must not hear of this tenure, and keep it in `other_tenure` if so."""

@@ -16,10 +16,10 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s
-from polity_cli.system.log import set_level
+from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
-from polity_cli.transport.questions import decode, question
+from polity_cli.transport.questions import Body, decode, question
 from polity_cli.wire.report import STEADY_S, TELL, Origin, Phase, WorkReport
 from polity_cli.wire.ties import Findings
 
@@ -200,11 +200,19 @@ class Reporter:
             return False
         link.notice_hang_up()  # so that no send waits for an agent that hangs
         while reply := link.next():
-            answer = decode(reply[2]) or {}
-            self._is_unfit = answer.get("is_unfit") is True
-            if level := answer.get("log_level"):
-                set_level(str(level))
+            self._take_answer(decode(reply[2]) or {})
         return link.is_open
+
+    def _take_answer(self, answer: Body) -> None:
+        if level := answer.get("log_level"):
+            set_level(str(level))
+        is_unfit = answer.get("is_unfit") is True
+        if is_unfit != self._is_unfit:
+            verdict = (
+                "goes last, because the agent knows a" if is_unfit else "is fit, because the agent knows no"
+            )
+            logger.debug("%s: %s failed start or fault of this node", self._work.role, verdict)
+        self._is_unfit = is_unfit
 
     def _send(self) -> None:
         """Send the whole report, if the link is open. The caller has the lock."""

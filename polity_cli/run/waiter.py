@@ -45,6 +45,7 @@ from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.run.spread import Heir
 from polity_cli.run.use import is_service, record_if_locked_out
 from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.log import logger
 
 _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum unless it sees renewals, in case its voter has missed a change."""
@@ -301,6 +302,8 @@ class Waiter:
         crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
         until_s = self._failed_s + self._jitter * self._backoff_s(seats, crowd, has_agent=has_agent)
         if not self._failures or is_voter_back or monotonic() >= until_s:
+            why = "a voter or the agent is back" if monotonic() < until_s else "its pause is over"
+            logger.debug("%s: asks again after %d silences, because %s", self._job.role, self._failures, why)
             self._failed_s = -inf
             return False
         self._check_limit()
@@ -386,6 +389,7 @@ class Waiter:
             if is_due:
                 if self._pauses_for_health(session, seats.all[seat - 1]):
                     continue
+                _log_candidacy(seats, seats.all[seat - 1])
                 return seat
 
             ask_at_s = self._ask_at_s(session, seats)
@@ -472,6 +476,9 @@ class Waiter:
         self._fit_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
         self._heir = Heir(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
+        logger.debug(
+            "%s: joins the queue with priority %d; lower numbers come first", self._job.role, priority
+        )
         self._renew(session, self._place, seats)
         if self._heir is not None and seats.position.ahead:  # the heir may give way to it
             self._place.wake_others(session)
@@ -624,3 +631,13 @@ class Waiter:
 
 def _is_paused_for_health(seat: SeatState) -> bool:
     return seat.paused_until_s is not None and seat.paused_until_s > monotonic()
+
+
+def _log_candidacy(seats: Seats, seat: SeatState) -> None:
+    logger.debug(
+        "%s: stands for it, because it seems open: %s, %s ms of lease left; waiters ahead: %d",
+        seat.role,
+        seat.tenure or "no tenure known",
+        "unknown" if seat.hint is None else seat.hint.lease_ms,
+        seats.position.ahead,
+    )

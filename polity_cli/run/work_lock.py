@@ -23,6 +23,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
 from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.voter.run_locks import RunLock
 
@@ -110,6 +111,7 @@ class WorkLock:
         """Free a lock whose work was seen to be gone. Raises PolityError."""
         name = held.job.role
         term = held.tenure.term
+        logger.debug("%s: gives term %d back: %s", name, term, reason)
         with held.session(QUERY_TIMEOUT_S, Stop()) as session, session.changing_work_locks():
             outcome = session.recall(name, term=term, released=True, reason=reason, deadline=_soon())
             if outcome.verdict is not Verdict.RECALLED:
@@ -138,6 +140,7 @@ class WorkLock:
         outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
         check_given_back(session, name, outcome)
         if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
+            logger.debug("%s: has freed it, because this node had it without work: %s", name, reason)
             session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
     @contextmanager
@@ -149,6 +152,7 @@ class WorkLock:
         """Try to get a new tenure of the lock. A lock that is pinned to this node keeps its tenure."""
         tenure = session.tenure_of(name, deadline=_soon())
         if tenure.is_pinned and tenure.holder == session.node:
+            logger.debug("%s: keeps term %d, because that is pinned to this node", name, tenure.term)
             return _Attempt(tenure)
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
@@ -158,6 +162,10 @@ class WorkLock:
             )
         else:
             return _Attempt(awaited=tenure.holder)
+        why = "vacant, or this node's" if tenure.holder in (None, session.node) else "past its lease"
+        logger.debug(
+            "%s: has stood for it, because it was %s (%s): %s", name, why, tenure, outcome.verdict.value
+        )
         if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
             return _Attempt(outcome.tenure)
         return _Attempt()
@@ -182,7 +190,11 @@ class WorkLock:
             confirmed_s=boottime_s(),
         )
         current = held.confirm(session, _soon())
-        return held if held.is_held_in(current) else None
+        if not held.is_held_in(current):
+            logger.debug("%s: has lost term %d, because a quorum shows %s", name, tenure.term, current)
+            return None
+        logger.debug("%s: may work under it, because a quorum has its lease, and shows %s", name, current)
+        return held
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
