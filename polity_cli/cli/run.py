@@ -46,7 +46,8 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
         if isinstance(param, click.Option) and not param.is_flag
         for name in param.opts
     }
-    place, positional = 0, 0
+    place = 0
+    positional = 0
     while place < len(words) and words[place] != "--":
         if not words[place].startswith("-") or words[place] == "-":
             positional += 1
@@ -136,7 +137,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     "--start-within",
     type=Seconds(),
     metavar="DURATION",
-    callback=lambda ctx, param, value: None if value is None else above_zero(ctx, param, value),
+    callback=_duration,
     help="With --slot: start no attempt later than this after the slot's time, such as 2h.",
 )
 @click.option(

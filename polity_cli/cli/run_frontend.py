@@ -49,9 +49,8 @@ class TerminalFrontend(Frontend):
                     yield session
                 finally:
                     # A waiter borrows many sessions, and names each rolled-back voter once.
-                    progress.end(
-                        session.undecodable_answers, sorted({*session.rolled_back} - self._rolled_back)
-                    )
+                    unnamed = set(session.rolled_back) - self._rolled_back
+                    progress.end(session.undecodable_answers, sorted(unnamed))
                     self._rolled_back.update(session.rolled_back)
         finally:
             progress.clear()
@@ -59,7 +58,8 @@ class TerminalFrontend(Frontend):
     @contextmanager
     def giving_back(self, held: HeldRole) -> Iterator[Stop]:
         slow = f"still giving {held.job.role} back; Ctrl-C leaves that to the voter on {held.node}"
-        status, interruption = terminal.StatusLine(), Interruption()
+        status = terminal.StatusLine()
+        interruption = Interruption()
         self._giving_back = interruption
         interruption.listen(lambda: status.draw(slow), has_asked=True)
         try:

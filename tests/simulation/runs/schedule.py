@@ -20,14 +20,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from polity_cli.cli import run_command
 from polity_cli.client.session import Session
 from polity_cli.config.settings import load
 from polity_cli.consensus import messages as m
 from polity_cli.errors import PolityError
 from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
-from polity_cli.run import runner
+from polity_cli.run import command_runs, runner
 from polity_cli.run.left_over import give_back
 from polity_cli.run.queue import PLACE_S
 from polity_cli.run.takeover import FIRST_LEASE_S
@@ -88,7 +87,7 @@ class Simulation:
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
             self.environment.set_up(patch)
-            patch.setattr(run_command, "Run", lambda *args: self._call_named(current().name).make_run(*args))
+            patch.setattr(command_runs, "Run", lambda *args: self._call_named(current().name).make_run(*args))
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._judge_of_takeovers.set_up(patch)
             for method in self.stalled:

@@ -1,0 +1,134 @@
+"""The runs that one `polity run` makes for its command, and their results."""
+
+from collections.abc import Callable
+from time import time
+from typing import NamedTuple
+
+from polity_cli.client.client import Client
+from polity_cli.config.settings import Settings
+from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
+from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.work import Ended, Work
+from polity_cli.system import processes
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.disks import hung_disk
+
+
+class Result(NamedTuple):
+    """The keys `outcome`, `exit_code` and `reason` of `polity run --report`."""
+
+    outcome: str
+    code: int
+    reason: str
+
+
+class Started(NamedTuple):
+    """A run that has started the command, and how that has ended."""
+
+    run: Run
+    ended: Ended
+
+
+class CommandRuns:
+    """Makes a `Run` for each attempt, and keeps what the report needs.
+
+    `failures` are the exceptions that the process outlives, so that the run must be closed.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        frontend: Frontend,
+        new_work: Callable[[], Work],
+        load_settings: Callable[[], Settings],
+        failures: tuple[type[BaseException], ...],
+    ) -> None:
+        self.latest: Run | None = None
+        self.started: Started | None = None
+        """The last run that has started the command."""
+        self.slot_runs: list[SlotRun] = []
+        self.is_working = False
+        """Whether a command has started, and its end is unknown."""
+        self._client = client
+        self._frontend = frontend
+        self._new_work = new_work
+        self._load_settings = load_settings
+        self._failures = failures
+
+    @property
+    def is_slot_free(self) -> bool:
+        """Whether the latest run has won a slot's first attempt, and has given the role back."""
+        run = self.latest
+        return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.given_back
+
+    def execute(self, job: Job) -> Ended:
+        """Make one run. Raises PolityError."""
+        run = Run(job, self._new_work(), self._client, self._frontend, self._load_settings)
+        self.latest = run
+        try:
+            ended = run.execute()
+        except self._failures:
+            self.is_working = run.has_started
+            if not run.has_started:
+                run.close()
+            raise
+        if not ended.unstarted:
+            self.started = Started(run, ended)
+            if job.slot:
+                self.slot_runs.append(_slot_run(run, ended))
+        if job.retries:
+            run.close()  # other runs on this node need the lock meanwhile, and so may its agent
+        return ended
+
+
+def _slot_run(run: Run, ended: Ended) -> SlotRun:
+    """Return an attempt that has just ended, as `polity slots` will show it."""
+    assert run.held is not None
+    now_s = time()
+    took_s = boottime_s() - run.held.confirmed_s
+    begun = SlotRun(
+        run.job.plain_slot,
+        Fate.RUNNING,
+        run.node,
+        run.held.tenure.term,
+        int(now_s - took_s),
+        attempt=run.job.attempt,
+    )
+    return begun.ended(ended.reason, int(now_s))
+
+
+def result_of(ended: Ended) -> Result:
+    """Return the result of a run that has held its role."""
+    if ended.unstarted:
+        return Result("not_started", ended.code, ended.unstarted)
+    if ended.lost:
+        return Result("lost", ROLE_LOST, ended.lost)
+    if ended.unhealthy:
+        return Result("ran", UNHEALTHY, ended.reason)
+    if ended.stopped_by or ended.timed_out_s:
+        return Result("ran", ended.code, ended.reason)
+    return Result("ran", ended.code, "")
+
+
+def leaves_work_undone(error: PolityError) -> bool:
+    """Return whether a conflict means that no node runs the command, so that a person must hear of it."""
+    if isinstance(error, LostElection):
+        return error.is_gone
+    return isinstance(error, SlotTaken) and error.is_news
+
+
+def check_machine(job: Job, settings: Settings) -> None:
+    """Raise PolityError if this machine could not start the job's command, or could not end it."""
+    if not processes.can_be_found():
+        raise BadConfiguration(
+            "/proc does not show here which processes a command starts, so polity could not end all of them",
+            hint="mount the /proc of polity's own process namespace, as `nsenter --mount --pid` and "
+            "`unshare --mount-proc` do",
+        )
+    processes.find_program(job.argv[0])
+    if not job.wait and Client.dialer.is_disk_hung(settings, job.timeout_s):
+        raise hung_disk(settings.state_dir)
