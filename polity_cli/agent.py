@@ -26,6 +26,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination
 from polity_cli.client.electorate import is_voter
 from polity_cli.client.local import enrolled_nodes, node_name
+from polity_cli.client.session import Session
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
@@ -198,7 +199,8 @@ class Agent:
         return ""
 
     def _apply(self, old: Settings, new: Settings) -> None:
-        self._settings = self._client.settings = new
+        self._settings = new
+        self._client.settings = new
         self._renew_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
@@ -240,7 +242,8 @@ class Agent:
         self._http = None
         self._http_part.end(_PART_ENDS_S)
         if self._settings.http is not None:
-            http = self._http = HttpService(self._settings, self._board)
+            http = HttpService(self._settings, self._board)
+            self._http = http
             self._http_part.start(http.run)
             if self._node is not None and self._voters_serf is not None and self._ledger is not None:
                 http.start_answering(self._node, self._ledger.path)
@@ -306,7 +309,7 @@ class Agent:
             self._note_new_members()
 
     def _is_of_interest(self, member: Member) -> bool:
-        """The regular polls find other changes. A poll of each agent for each change slows a fleet down."""
+        """Return whether this member's change calls for a poll. A poll for each would slow a fleet down."""
         return member.name == self._node or member.tags.get(self._settings.namespace) == VOTER_TAG
 
     def _note_new_members(self) -> None:
@@ -326,34 +329,13 @@ class Agent:
         if self._is_renamed:
             return
         if self._ledger is None:
-            self._node = node
-            path = ledger_path(self._settings.state_dir, self._settings.namespace, node)
-            self._ledger = Ledger.open(path, node)
-            self._ledger.memory = self._beats.memory
-            _check(self._ledger)
-            Identity(self._settings.state_dir, self._settings.namespace, node).follow()
-            departures = Departures(self._settings.state_dir, self._settings.namespace, node)
-            self._voter = Voter(
-                self._ledger,
-                self._settings.namespace,
-                departures,
-                on_change=self._wake_waiters,
-                on_behind=self._record_follower.fetch_soon,
-            )
-            self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
-            added = partial(added_jobs, self._settings)
-            inspector = Inspector(self._board, self._settings, node, self._load_settings, added)
-            self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
+            self._open_voter(node)
+        assert self._ledger is not None
         assert self._voter is not None
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
-            with self._reloading:
-                self._start_notifying(node)
-                self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
-            start_thread("orphans", self._give_back_orphans, node)
-            start_thread("rejoin", self._call_absent_voters)
-            start_thread("record", self._record_follower.run)
+            self._start_threads(node)
         status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
         if not self._votes:
             self._record_follower.fetch_soon()
@@ -365,6 +347,37 @@ class Agent:
             watcher.wake_up.wake_for_all()  # events may have been missed
         if http := self._http:
             http.start_answering(node, self._ledger.path)
+
+    def _open_voter(self, node: str) -> None:
+        """Open and check the ledger, and start the two threads that write beside the voter."""
+        state_dir = self._settings.state_dir
+        namespace = self._settings.namespace
+        self._node = node
+        path = ledger_path(state_dir, namespace, node)
+        self._ledger = Ledger.open(path, node)
+        self._ledger.memory = self._beats.memory
+        _check(self._ledger)
+        Identity(state_dir, namespace, node).follow()
+        self._voter = Voter(
+            self._ledger,
+            namespace,
+            Departures(state_dir, namespace, node),
+            on_change=self._wake_waiters,
+            on_behind=self._record_follower.fetch_soon,
+        )
+        self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
+        added = partial(added_jobs, self._settings)
+        inspector = Inspector(self._board, self._settings, node, self._load_settings, added)
+        self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
+
+    def _start_threads(self, node: str) -> None:
+        """Start the threads that talk to other nodes, and so need this node's name."""
+        with self._reloading:
+            self._start_notifying(node)
+            self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
+        start_thread("orphans", self._give_back_orphans, node)
+        start_thread("rejoin", self._call_absent_voters)
+        start_thread("record", self._record_follower.run)
 
     def _start_notifying(self, node: str) -> None:
         self._notify_topics.clear()
@@ -391,7 +404,8 @@ class Agent:
     def _exchange_messages(self, node: str) -> None:
         """Answer the agents of other voters directly, and let this node's processes reach them."""
         direct = self._settings.direct or DirectSettings()
-        namespace, state_dir = self._settings.namespace, self._settings.state_dir
+        namespace = self._settings.namespace
+        state_dir = self._settings.state_dir
         if not direct.enabled:
             with suppress(PolityError), self._connect() as serf:
                 withdraw(serf, namespace, node)
@@ -462,7 +476,7 @@ class Agent:
         return False
 
     def _call_absent_voters(self) -> None:
-        """Serf reports changes of the members, but not of the electorate, so this also looks regularly."""
+        """Call absent voters when Serf's members change, and regularly, since the electorate may too."""
         settings = self._settings
         failures = 0
         while self._wait_until_tending():
@@ -500,16 +514,7 @@ class Agent:
                     self._set_votes(is_voter(session))
                     if not self._votes:
                         continue
-                    try:
-                        reconcile(
-                            session,
-                            self._settings.reconcile,
-                            state_dir=self._settings.state_dir,
-                            wait=self._stopping.wait,
-                        )
-                    except NotFounded:
-                        if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
-                            logger.info("founded the polity with %d voters", len(electorate.voters))
+                    self._reconcile_or_found(session)
                 failures = 0
             except PolityError as error:
                 failures += 1
@@ -518,6 +523,16 @@ class Agent:
                 logger.warning(
                     "cannot reconcile the electorate%s: %s%s", times, error, hint, extra=occurrence(failures)
                 )
+
+    def _reconcile_or_found(self, session: Session) -> None:
+        """Check the electorate once. Without one, found the polity if that is planned. Raises PolityError."""
+        settings = self._settings
+        try:
+            reconcile(session, settings.reconcile, state_dir=settings.state_dir, wait=self._stopping.wait)
+        except NotFounded:
+            electorate = found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S))
+            if electorate:
+                logger.info("founded the polity with %d voters", len(electorate.voters))
 
     def _give_back_orphans(self, node: str) -> None:
         """Give back the roles of runs that were killed."""
@@ -573,7 +588,10 @@ def serve(load_settings: Callable[[], Settings]) -> None:
 
 
 def _check_address(serf: SerfClient, rpc_addr: str) -> None:
-    """With ip_nonlocal_bind, the Serf of a copied disk starts at the address of its original."""
+    """Raise SerfUnreachable if Serf uses an address that this machine lacks.
+
+    With ip_nonlocal_bind, the Serf of a copied disk starts at the address of its original.
+    """
     node = node_name(serf)
     for me in serf.members():
         if me.name == node and not is_local(me.addr) and bound_host(rpc_addr, me.port) == me.addr:
