@@ -55,7 +55,8 @@ def decide(
     If `role` was never used but another role's name looks the same, the user probably meant that role, so the
     operation is repeated on it. `is_exact_name` turns this off.
     """
-    session, retry = invocation.session, invocation.options.wait
+    session = invocation.session
+    retry = invocation.options.wait
 
     def attempt() -> Outcome:
         with invocation.admitted(_CALLERS.get(purpose, Caller.OTHER)):

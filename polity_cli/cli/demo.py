@@ -190,7 +190,8 @@ class Tour:
         self.show(second, "roles", expect=0)
 
     def _show_take_over(self, holder: Service, standby: Service) -> None:
-        dead, heir = holder.node.name, standby.node.name
+        dead = holder.node.name
+        heir = standby.node.name
         self.chapter(
             "A take-over",
             f"{dead} dies: kill -9 to all its processes. {heir} waits until the lease of {dead} is over.\n",
@@ -202,7 +203,8 @@ class Tour:
         self.say(f"\nThe service was back on {heir} {monotonic() - killed_s:.1f} s after {dead} died.")
 
     def _show_no_quorum(self, cluster: DevCluster, holder: Service) -> None:
-        left, name = cluster.size // 2, holder.node.name
+        left = cluster.size // 2
+        name = holder.node.name
         self.chapter(
             "No quorum",
             f"More nodes die, which leaves {left} of {cluster.size}. {name} cannot tell a dead node from a "
@@ -268,7 +270,8 @@ class Tour:
 
     def follow(self, service: Service, *, until: str) -> None:
         """Print the service's output up to the line that contains `until`. Raises UnexpectedResult."""
-        deadline, line = Deadline(_PATIENCE_S), ""
+        deadline = Deadline(_PATIENCE_S)
+        line = ""
         while until not in line:
             try:
                 line = service.lines.get(timeout=deadline.left_s())

@@ -38,19 +38,23 @@ def dissolve(yes: bool, options: Options) -> int:
         inventory = dissolution.take_inventory(session, deadline=invocation.deadline)
         kept = error = None
         if inventory is None:
-            outcome, text = "nothing_to_do", f"{session.node} belongs to no polity"
+            outcome = "nothing_to_do"
+            text = f"{session.node} belongs to no polity"
             hint = (
                 "When no node of its old polity is left, run `polity voters sync` on a node of the other one."
             )
         elif not yes:
-            outcome, text, hint = "planned", _describe(inventory), f"{_consequences(inventory)}. {LOST_LOCKS}"
+            outcome = "planned"
+            text = _describe(inventory)
+            hint = f"{_consequences(inventory)}. {LOST_LOCKS}"
             error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
         else:
             with closing(
                 open_ledger(invocation.settings.state_dir, session.namespace, session.node)
             ) as ledger:
                 kept = dissolution.leave(ledger, session.node, inventory)
-            outcome, hint = "dissolved", _next_steps(session.node, inventory)
+            outcome = "dissolved"
+            hint = _next_steps(session.node, inventory)
             text = (
                 f"{_describe(inventory)}\n{session.node} has left polity {inventory.polity.hex()}\n"
                 f"its ledger is kept in {kept.ledger}\nits roles are listed in {kept.roles}"

@@ -41,7 +41,8 @@ def elect(role: str, seats: int, reason: str, options: Options) -> int:
         operation = partial(elect_or_found, session, reason=reason)
         on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
         decision = on_seats.elect() if on_seats else decide(invocation, Purpose.ELECT, role, operation)
-        tenure, name = decision.outcome.tenure, decision.role
+        tenure = decision.outcome.tenure
+        name = decision.role
         text = note = ""
         if decision.error is None and tenure is not None:
             has_won = decision.outcome.verdict is Verdict.WON

@@ -56,7 +56,8 @@ class Interruption(Stop):
     def defer_signals(self) -> None:
         """Stop the timer. From now on requests may take effect, so a signal lets the operation finish."""
         stop_timer()
-        self._has_asked, self._ignores_signals = True, False
+        self._has_asked = True
+        self._ignores_signals = False
 
     def message(self) -> str:
         """Return the error message for a command that raised `Interrupted`."""

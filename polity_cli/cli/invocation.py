@@ -111,7 +111,8 @@ class Invocation:
         """For work that waits for other nodes. It says what it waits for, in a log too."""
         self.connect()
         self.close()
-        client, progress = self._client, self._progress
+        client = self._client
+        progress = self._progress
         assert client is not None
         self._resources.callback(progress.clear)
 
@@ -145,7 +146,8 @@ class Invocation:
         The wait does not count towards the default time limit. A limit that the user has set is kept, and
         half of it is left for the voters.
         """
-        is_fixed, started_s = self.options.has_timeout, monotonic()
+        is_fixed = self.options.has_timeout
+        started_s = monotonic()
         with admitted(
             self.session,
             caller,
@@ -172,7 +174,8 @@ class Invocation:
     def report(self, answer: Answer, *, is_error_shown: bool = False) -> int:
         """End the session, print the answer with the key `command` added, and return the exit code."""
         self.close()
-        code, error = None, answer.error
+        code = None
+        error = answer.error
         # A decided outcome keeps its own exit code, even after a signal.
         if self.interruption.signal and error is not None and _is_undecided(error):
             code = 128 + self.interruption.signal

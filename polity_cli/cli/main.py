@@ -75,7 +75,8 @@ def _report_error(error: BaseException, args: list[str]) -> int:
         case PolityError():
             problem = error
         case click.Abort() | KeyboardInterrupt():
-            problem, code = PolityError("interrupted"), 130
+            problem = PolityError("interrupted")
+            code = 130
         case _:
             if os.environ.get("POLITY_DEBUG"):
                 traceback.print_exception(error)

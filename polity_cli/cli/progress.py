@@ -49,7 +49,8 @@ class ProgressLine:
             case Sent(message=message, again=again):
                 if not isinstance(message, Announce):
                     if not again:
-                        self._answered, self._waiting = set(), None
+                        self._answered = set()
+                        self._waiting = None
                     self._attempt = message.attempt
                     self._queries[message.attempt] = message
                 if self._verbose:
@@ -61,7 +62,8 @@ class ProgressLine:
                 if self._verbose:
                     self._log_message(f"<-- {node}: {self._vote(reply)}", reply, self._why_ignored(event))
             case Waiting():
-                self._waiting, self._answered_since = event, set()
+                self._waiting = event
+                self._answered_since = set()
                 if self._verbose:
                     self._log(self._line())
         if self._status.is_enabled and self._is_slow():  # each line may cost a call to Serf

@@ -35,7 +35,8 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
         session = invocation.connect()
         operation = partial(session.recall, holder=holder, term=term, reason=reason)
         decision = decide(invocation, Purpose.RECALL, role, unless_pinned(session, operation))
-        tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
+        tenure = decision.outcome.tenure
+        previous = decision.outcome.previous_holder
         if tenure is not None and decision.outcome.verdict is Verdict.GUARD:
             previous = tenure.holder
         text = ""

@@ -64,7 +64,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
             decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)
         else:
             decision = on_seats.resign()
-        tenure, verdict = decision.outcome.tenure, decision.outcome.verdict
+        tenure = decision.outcome.tenure
+        verdict = decision.outcome.verdict
         data = {**holder_and_term(tenure), "seats": as_json(on_seats.changed) if on_seats else None}
         text = ""
         if tenure is not None and verdict is Verdict.GUARD:

@@ -55,7 +55,8 @@ def _ask_quorum(invocation: Invocation) -> Answer:
 
 
 def _answer(tenures: dict[str, Tenure], source: str, members: Sequence[Node], seconds: float) -> Answer:
-    drained, tenures = [*drained_in(tenures)], roles_in(tenures)
+    drained = [*drained_in(tenures)]
+    tenures = roles_in(tenures)
     rows = [
         {
             "role": role,

@@ -30,7 +30,8 @@ def reconcile(options: Options) -> int:
     """
     with open_invocation("voters tend", options) as invocation:
         log_to_terminal(prefix="")
-        session, settings = invocation.connect(), invocation.settings
+        session = invocation.connect()
+        settings = invocation.settings
         session.suppress_hook_checks()
         give_back(session, settings)
         wait = partial(_sleep, invocation.interruption)

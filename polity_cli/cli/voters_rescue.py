@@ -100,7 +100,8 @@ def _data(memory: Memory) -> dict[str, object]:
 
 
 def _show(memory: Memory) -> Answer:
-    me, electorate = memory.me, memory.electorate
+    me = memory.me
+    electorate = memory.electorate
     head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"
     if electorate.node_of(me.voter) != memory.node:
         head += f"; {memory.node} is NOT one of them"
@@ -116,7 +117,8 @@ def _show(memory: Memory) -> Answer:
 
 
 def _rescued(done: Rescued) -> Answer:
-    before, after = done.before, done.after
+    before = done.before
+    after = done.after
     data = _data(after) | {
         "outcome": "rescued",
         "roles": [row._asdict() | {"old_term": term} for row, term in done.changes()],

@@ -123,7 +123,9 @@ def _read_seats(
 
 def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_required: bool) -> Answer:
     """Add the holder's address and tags, and make the address the answer's text."""
-    holder, contact, error = answer.data["holder"], no_contact(), answer.error
+    holder = answer.data["holder"]
+    contact = no_contact()
+    error = answer.error
     if isinstance(holder, str):
         try:
             if cached:

@@ -54,7 +54,8 @@ class Backlog:
 
     def asked(self, question: m.Query, *, again: bool) -> None:
         if not again:
-            self._question, self._answered = question, set()
+            self._question = question
+            self._answered = set()
         self._is_stand = isinstance(question, m.Stand) and not again
         self._asked_s = self._clock()
 

@@ -184,7 +184,8 @@ class Broadcaster:
 
     def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, polity: bytes) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
-        now_s, wake_at_s = self.clock(), state.wake_at_s
+        now_s = self.clock()
+        wake_at_s = state.wake_at_s
         if now_s >= wake_at_s:
             self.watch(Waiting(*state.progress))
             alive = self.alive(state.voters)
@@ -212,10 +213,12 @@ class Broadcaster:
         Before each send, `is_over` is called with the number of sends so far. If it returns True, the query
         ends.
         """
-        asks, ask_at = 0, self.clock()
+        asks = 0
+        ask_at = self.clock()
         answered: set[str] = set()
         while True:
-            now_s, end_s = self.clock(), self._end_s(deadline)
+            now_s = self.clock()
+            end_s = self._end_s(deadline)
             if asks and now_s >= ask_at and self.network.may_be_unsent:
                 ask_at = now_s + self.ask_again_s()
             due_s = ask_at

@@ -91,7 +91,10 @@ class Client:
         """
         with self._lock:
             self._is_closed = True
-            idle, self._idle, sources, self._sources = self._idle, [], self._sources, {}
+            idle = self._idle
+            self._idle = []
+            sources = self._sources
+            self._sources = {}
         try:
             if self._unsaved_on:
                 self._sync_serials(self._unsaved_on)
@@ -106,7 +109,8 @@ class Client:
     def avoid_hung_disk(self, limit_s: float) -> bool:
         """Leave this node's ledger alone from now on if a write takes longer. Returns True if so."""
         if self.dialer.is_disk_hung(self.settings, limit_s):
-            self._uses_ledger, self._is_disk_hung = False, True
+            self._uses_ledger = False
+            self._is_disk_hung = True
         return self._is_disk_hung
 
     def serf(self) -> SerfClient:
@@ -135,8 +139,10 @@ class Client:
             rpc_addr=serf.addr, rpc_auth=serf.auth_key, rpc_user=serf.serf_user
         )
         with self._lock:
-            self._serf, self._given_serf = serf, self._given_serf and serf
-            idle, self._idle = self._idle, []
+            self._serf = serf
+            self._given_serf = self._given_serf and serf
+            idle = self._idle
+            self._idle = []
         for connections in idle:
             connections.close()
 
@@ -154,7 +160,8 @@ class Client:
         `stop` ends an operation as if its time were over. `limit_s` limits each call to Serf. `watch` gets
         the progress of operations.
         """
-        connections, is_sound = self._borrow(limit_s, holding), False
+        connections = self._borrow(limit_s, holding)
+        is_sound = False
         try:
             session = self._make_session(connections, stop or Stop(), watch, holding)
             try:
@@ -257,7 +264,8 @@ class Client:
         if self.dialer.clock() >= self._refreshed_s + _KEPT_S:
             if ledger is not None:
                 self._add_serials(ledger.known_serials())  # other processes may have found a rollback
-            self._spellings, self._refreshed_s = {}, self.dialer.clock()
+            self._spellings = {}
+            self._refreshed_s = self.dialer.clock()
         voters = Broadcaster(
             connections.network,
             watch=watch,
@@ -284,7 +292,8 @@ class Client:
 
     def _learn_from(self, session: Session, *, is_holder: bool) -> None:
         if session.records.current is not None and session.voters.polities:
-            self._electorate, self._learned_s = session.records.current, self.dialer.clock()
+            self._electorate = session.records.current
+            self._learned_s = self.dialer.clock()
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
 
     def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:
@@ -320,7 +329,9 @@ class Client:
         for sources in self._sources.values():
             sources.news.close_inherited()
         _inherited.append((self._idle, self._sources, self._serf))
-        self._serf, self._given_serf, self._unsaved_on = None, None, ""
+        self._serf = None
+        self._given_serf = None
+        self._unsaved_on = ""
         self._start_empty()
 
 

@@ -80,11 +80,13 @@ class OwnLedger:
             return None
         if self._ledger is None or self._file != (found.st_dev, found.st_ino):
             self.close()
-            self._ledger, self._file = self._open(), (found.st_dev, found.st_ino)
+            self._ledger = self._open()
+            self._file = (found.st_dev, found.st_ino)
         return self._ledger
 
     def close(self) -> None:
-        ledger, self._ledger = self._ledger, None
+        ledger = self._ledger
+        self._ledger = None
         if ledger is not None:
             ledger.close()
 

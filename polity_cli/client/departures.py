@@ -17,7 +17,8 @@ def has_left(session: Session, name: str) -> bool:
     """Whether a quorum saw the node `name` leave, and not come back. Raises PolityError."""
     electorate = session.electorate()
     alive = {node.name for node in session.members() if node.status == "alive"}
-    query, payload = query_name(session.namespace), name.encode(errors="surrogateescape")
+    query = query_name(session.namespace)
+    payload = name.encode(errors="surrogateescape")
     answers: dict[str, bytes] = {}
 
     def is_quorum(*, if_silent: bytes) -> bool:

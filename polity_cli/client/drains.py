@@ -13,8 +13,10 @@ from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, Drained
 from polity_cli.system.clock import Deadline
 
-_AGENTS_S, _HOOKS_S = 10.0, 30.0
-"""How long a quorum's word of a drain lasts, unless this node's ledger changes. Hooks bear fewer queries."""
+_AGENTS_S = 10.0
+"""How long a quorum's word of a drain lasts, unless this node's ledger changes."""
+_HOOKS_S = 30.0
+"""The same for hooks, which bear fewer queries."""
 
 
 def check_unreserved(role: str) -> str:
@@ -59,13 +61,16 @@ def check_undrained(
 
 def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
     """Like `drained_in`, with one short list. Empty if the voters are too old for lists. Raises NoQuorum."""
-    electorate, stem = session.electorate(deadline=deadline), drain_marks.PREFIX
+    electorate = session.electorate(deadline=deadline)
+    stem = drain_marks.PREFIX
     listed = queries.list_holders(
         session.voters, electorate, deadline=deadline, after=stem, until=f"{stem}\x7f"
     )
     session.records.follow(electorate)
     tenures, unsettled = listed or ({}, [])
-    tenures |= {it: session.tenure_of(it, deadline=deadline) for it in filter(drain_marks.is_mark, unsettled)}
+    for name in unsettled:
+        if drain_marks.is_mark(name):
+            tenures[name] = session.tenure_of(name, deadline=deadline)
     return drain_marks.drained_in(tenures)
 
 
@@ -83,7 +88,8 @@ class DrainWatch:
         hint = own_voter.confirmed(session, mark_of(node))
         is_outdated = hint != self._hint or monotonic() >= self._ask_at_s
         if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):
-            self._is_drained, self._hint = is_drained(session, node, deadline, role=role), hint
+            self._is_drained = is_drained(session, node, deadline, role=role)
+            self._hint = hint
             self._ask_at_s = monotonic() + (_AGENTS_S if session.has_agent else _HOOKS_S)
         if self._is_drained:
             raise drained(node)

@@ -18,8 +18,10 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.news import Subscription
 from polity_cli.voter.ledger import Ledger
 
-_READ_OFTEN_S, _READ_RARELY_S = 0.05, 0.5
-"""Hooks wake nobody, so the ledger is read: within a gossip tick for a hand-over, and else at little cost."""
+_READ_OFTEN_S = 0.05
+"""Hooks wake nobody, so the ledger is read: within a gossip tick if a hand-over may follow."""
+_READ_RARELY_S = 0.5
+"""Otherwise the reads should come at little cost."""
 _MOST_SUBSCRIBED = 1024
 """A quarter of what the agent allows a process."""
 
@@ -101,7 +103,8 @@ class Follower:
         The first call reports all roles, because they may have changed since the caller has read them.
         `stop` replaces the follower's own for this call.
         """
-        clock, stop = self._sources.clock, stop or self._stop
+        clock = self._sources.clock
+        stop = stop or self._stop
         until_s = clock() + timeout_s
         while True:
             often = is_urgent and self._has_ledger and not self._follows_all
@@ -127,18 +130,21 @@ class Follower:
         """A vote counts when it is cast and when it is confirmed, so a vote that fails counts only once."""
         if self._with_queue:
             queues = ((role, ledger.queue(role)) for role in roles)
-            found = {role: (self._term_of(it.tenure), (it.tenure, it.places)) for role, it in queues}
+            found = {
+                role: (self._term_of(queue.tenure), (queue.tenure, queue.places)) for role, queue in queues
+            }
             return self._new_in(found)
         if self._follows_all:
             registers = ledger.registers(limit=-1)
         else:
             registers = [(role, ledger.register(role)) for role in roles]
-        terms = {role: (it.tenure.term, it.confirmed.term) for role, it in registers}
+        terms = {role: (register.tenure.term, register.confirmed.term) for role, register in registers}
         return self._new_in({role: (max(both), both) for role, both in terms.items()})
 
     def _term_of(self, tenure: Tenure) -> int:
         return MAX_TERM if tenure.holder == self._sources.node else tenure.term
 
     def _new_in(self, found: Mapping[str, tuple[int, object]]) -> dict[str, int]:
-        before, self._seen = self._seen, self._seen | {role: state for role, (_, state) in found.items()}
+        before = self._seen
+        self._seen = self._seen | {role: state for role, (_, state) in found.items()}
         return {role: term for role, (term, state) in found.items() if state != before.get(role)}

@@ -31,8 +31,10 @@ from polity_cli.system.clock import sleep
 
 _RANKS_PER_S = 1_000_000
 """A rank is a time in microseconds, so two commands seldom want the same byte."""
-_POLL_FIRST_S, _POLL_S = 0.02, 0.1
-"""A wait for a lock can have no time limit. The next command polls often, and a hundred others rarely."""
+_POLL_FIRST_S = 0.02
+"""A wait for a lock can have no time limit, so the next command polls often."""
+_POLL_S = 0.1
+"""A hundred other commands poll more rarely."""
 _STALLED_S = 5.0
 """A command that works beats five times a second, so one that is silent for this long is stopped."""
 _SHUFFLE_S = 10.0
@@ -160,7 +162,8 @@ class _Gate:
         """Leave the line, so that later commands can pass. Raises OSError."""
         if self._rank:
             lock_byte(self._file(), self._rank, unlocks=True)
-        self._rank, self.is_next = 0, False
+        self._rank = 0
+        self.is_next = False
 
     def enter(self) -> bool:
         """Go in if nobody is inside, and nobody waits before this command. Raises OSError."""
@@ -184,7 +187,8 @@ class _Gate:
     def replace_if_stalled(self) -> None:
         """Leave a stopped command behind in the old file, and line up in the new one. Raises OSError."""
         if (sign := self.sign()) != self._sign or not self.has_others():
-            self._sign, self._sign_seen_s = sign, monotonic()
+            self._sign = sign
+            self._sign_seen_s = monotonic()
         fd = self._file()
         if os.fstat(fd).st_nlink and monotonic() > self._sign_seen_s + _STALLED_S:
             with suppress(FileNotFoundError):
@@ -237,7 +241,8 @@ class _Precedence:
     """
 
     def __init__(self, first: _Gate, holders: _Gate) -> None:
-        self._first, self._holders = first, holders
+        self._first = first
+        self._holders = holders
         self._came_s = self._candidate_s = monotonic()
         self._behind_s = -inf
         self._first_sign = self._holders_sign = _Heartbeat()
@@ -246,10 +251,12 @@ class _Precedence:
         """Whether the candidate must let the holders go first. Call this at each poll. Raises OSError."""
         now_s = monotonic()
         if (sign := self._first.sign()) != self._first_sign and sign.is_candidate:
-            self._first_sign, self._candidate_s = sign, now_s
+            self._first_sign = sign
+            self._candidate_s = now_s
         is_busy = self._holders.has_others()
         if is_busy and (sign := self._holders.sign()) != self._holders_sign and sign.stay_s > _BEHIND_S:
-            self._holders_sign, self._behind_s = sign, now_s
+            self._holders_sign = sign
+            self._behind_s = now_s
         # Between two slow renewals the gate is empty for a moment.
         since_s = max(self._behind_s, self._came_s if is_busy else -inf)
         return now_s < min(since_s + 2 * _BEHIND_S, self._candidate_s + _LONGEST_YIELD_S)

@@ -74,7 +74,8 @@ def library_words() -> Iterator[None]:
     except PolityError as error:
         link: BaseException | None = error
         while isinstance(link, PolityError):
-            link.args, link.hint = (reworded(str(link)),), reworded(link.hint)
+            link.args = (reworded(str(link)),)
+            link.hint = reworded(link.hint)
             link = link.__cause__ or link.__context__
         raise
 

@@ -149,7 +149,8 @@ def list_holders(
         if page.cut is None or (until and page.cut.encode() >= until.encode()):
             voters.check_polities(electorate.polity)
             return found, unsettled
-        after, is_first_page = page.cut, False
+        after = page.cut
+        is_first_page = False
 
 
 def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadline) -> Listing | None:
@@ -382,7 +383,8 @@ def _of_quorum(
     assert last.outcome is not None
     if last.outcome.is_quorum:
         return [answer for answer in last.outcome.answers if isinstance(answer, kind)]
-    have, silent = last.progress.have, last.progress.silent
+    have = last.progress.have
+    silent = last.progress.silent
     raise NoQuorum(
         f"{have} of {len(last.voters)} voters answered, {last.progress.need} are needed; "
         f"no answer from {', '.join(silent)}",

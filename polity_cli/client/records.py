@@ -57,7 +57,8 @@ class ElectorateRecords:
             fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=self._unfounded)
             if fetched is not None:
                 self._check_for_other_polities(fetched)
-                self.current, self._is_fetched = fetched, True
+                self.current = fetched
+                self._is_fetched = True
         return self.current
 
     def require(self, deadline: Deadline) -> Electorate:
@@ -71,7 +72,8 @@ class ElectorateRecords:
         """A voter that has lost its ledger answers like a voter before the founding, so others must agree."""
         members = self._voters.network.members()
         tagged = {node.name for node in members if node.votes and node.status in ("alive", "failed")}
-        answered, silent = sorted(self._unfounded), sorted(tagged - self._unfounded)
+        answered = sorted(self._unfounded)
+        silent = sorted(tagged - self._unfounded)
         if silent:
             return (NoQuorum if len(silent) >= len(answered) else NotFounded)(
                 f"no polity is known to {', '.join(answered)}, and {', '.join(silent)} did not answer",

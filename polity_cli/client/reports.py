@@ -33,12 +33,14 @@ def read_reports(
     """
     awaited = set(alive_nodes(session) if nodes is None else nodes)
     deadline = (deadline or Deadline(inf)).within(HUNG_S + ANSWER_S)
-    began_s, rounds = monotonic(), 0
+    began_s = monotonic()
+    rounds = 0
     found: dict[str, tuple[NodeReport, float]] = {}
     while awaited and deadline.left_s():
         age_s = None if fresh_s is None else fresh_s + monotonic() - began_s
         body = {"fresh_s": age_s, "roles": None if roles is None else list(roles)}
-        asked, awaited = awaited, set()
+        asked = awaited
+        awaited = set()
         for node, answer in session.ask_agents(asked, REPORT, body, deadline.within(ANSWER_S)):
             if (report := NodeReport.of(answer)).is_stale:
                 awaited.add(node)

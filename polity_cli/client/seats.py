@@ -88,7 +88,8 @@ def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> l
 
 def read_seats(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
     """Ask a quorum about the seats with these `seat_names` by one list. Raises the errors of a query."""
-    electorate, stem = session.electorate(deadline=deadline), composed(role)
+    electorate = session.electorate(deadline=deadline)
+    stem = composed(role)
     # In byte order, all seats come after the name without its last character, and before ROLE$.
     listed = queries.list_holders(
         session.voters, electorate, deadline=deadline, after=stem[:-1].rstrip(), until=f"{stem}$"
@@ -119,7 +120,8 @@ def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadli
 
 def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:
     """The error of a candidate that finds no seat. With `takes_over`, a dead run needs no person's help."""
-    role, held = seating.role, seating.held
+    role = seating.role
+    held = seating.held
     if seating.is_paused:
         return paused(role, seating.seats[0].tenure)
     text = f"all {len(seating.seats)} seats of {role} are taken"

@@ -91,7 +91,8 @@ class Session:
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
         if holding is not None:
-            voters.ignores_other_polities, voters.base_pace = True, holding.pace
+            voters.ignores_other_polities = True
+            voters.base_pace = holding.pace
             if holding.role:
                 self.names.remember_name(holding.role, holding.role)
 
@@ -184,7 +185,8 @@ class Session:
     @contextmanager
     def ignoring_other_polities(self) -> Iterator[None]:
         """Within the block, a voter of another polity in the same Serf cluster fails no operation."""
-        before, self.voters.ignores_other_polities = self.voters.ignores_other_polities, True
+        before = self.voters.ignores_other_polities
+        self.voters.ignores_other_polities = True
         try:
             yield
         finally:

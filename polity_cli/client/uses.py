@@ -77,7 +77,8 @@ def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
 
 
 def _in_force(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
-    stem, electorate = uses.stem_of(role), session.electorate(deadline=deadline)
+    stem = uses.stem_of(role)
+    electorate = session.electorate(deadline=deadline)
     listed = queries.list_holders(
         session.voters, electorate, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
     )

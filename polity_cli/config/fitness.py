@@ -43,7 +43,8 @@ class FitnessCheck:
         """Return why this node is not fit, "" if it is fit, or None while the command runs."""
         if self._process is None or self._error:
             return self._error
-        code, pipe = self._process.poll(), self._process.stdout
+        code = self._process.poll()
+        pipe = self._process.stdout
         if pipe is not None and not pipe.closed:
             with suppress(BlockingIOError):
                 self._output = (self._output + os.read(pipe.fileno(), PIPE_BYTES))[-KEPT_BYTES:]

@@ -10,7 +10,8 @@ from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 def tag_obstacle(settings: Settings) -> str:
     """Return why Serf would not start with the tag in its configuration, and what to do instead; or ""."""
     config = read_serf_config(settings.rpc_addr)
-    tags, tags_file = config.tags(), config.text("tags_file")
+    tags = config.tags()
+    tags_file = config.text("tags_file")
     if excess := excess_bytes(tags | {settings.namespace: "voter"}):
         where = f"its tags_file {tags_file}" if tags_file else "its configuration"
         return (

@@ -119,8 +119,10 @@ class _Forks:
 
     def in_child(self) -> None:
         inherited = [connection for connection in self.connections if not connection.is_closed]
-        idle, self._idle = self._idle, []
-        self.opening, self.connections = threading.RLock(), WeakSet()
+        idle = self._idle
+        self._idle = []
+        self.opening = threading.RLock()
+        self.connections = WeakSet()
         for connection in idle:
             connection.in_use.release()
         for path in {connection.path for connection in inherited}:

@@ -123,7 +123,8 @@ class LedgerDb:
     @contextmanager
     def without_waiting(self) -> Iterator[None]:
         """Within a `with` block, a transaction fails at once if another has the write lock."""
-        usual_s, self._busy_timeout_s = self._busy_timeout_s, 0.0
+        usual_s = self._busy_timeout_s
+        self._busy_timeout_s = 0.0
         try:
             with as_ledger_error(self.path):
                 self._set_busy_timeout(0.0)
@@ -140,11 +141,13 @@ class LedgerDb:
         If any of them fails, all are rolled back and the block raises.
         """
         with self.transaction():
-            changes_at_begin, self._is_in_group = self._changes_at_begin, True
+            changes_at_begin = self._changes_at_begin
+            self._is_in_group = True
             try:
                 yield
             finally:
-                self._changes_at_begin, self._is_in_group = changes_at_begin, False
+                self._changes_at_begin = changes_at_begin
+                self._is_in_group = False
                 self.has_group_changed = False
 
     @property

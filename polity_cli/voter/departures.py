@@ -14,7 +14,8 @@ from polity_cli.config.paths import file_of
 from polity_cli.system import files
 from polity_cli.voter.address_book import AddressBook
 
-YES, NO = b"yes", b"no"
+YES = b"yes"
+NO = b"no"
 ASKS_ADDRESS = b"\0"
 """Before a name, asks for the node's address instead. Earlier versions see an unknown name, and answer NO."""
 _STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leave": "left"}
@@ -32,7 +33,9 @@ class Departures:
     """The departures that `node` has seen."""
 
     def __init__(self, state_dir: str, namespace: str, node: str) -> None:
-        self._state_dir, self._namespace, self._node = state_dir, namespace, node
+        self._state_dir = state_dir
+        self._namespace = namespace
+        self._node = node
 
     def __contains__(self, name: str) -> bool:
         return os.path.exists(self._path(name))

@@ -197,7 +197,8 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
         reply = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
     else:
         roles = tuple(ledger.ballots(query.after, limit))
-        more, leased_s = len(roles) == limit, ledger.leased_s()
+        more = len(roles) == limit
+        leased_s = ledger.leased_s()
         reply = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
     return _refuse(ledger.me(), query) or reply
 
@@ -209,7 +210,8 @@ def _with_horizon(
 
     The ledger may still hold registers that are below the horizon and have not been deleted yet.
     """
-    confirmed, accepted = electorate.confirmed_ballot, horizon.accepted(electorate)
+    confirmed = electorate.confirmed_ballot
+    accepted = horizon.accepted(electorate)
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 
@@ -230,7 +232,8 @@ def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue | m.Excerpt
 
 
 def _queue(ledger: Ledger, query: m.QueueQuery) -> m.Queue | m.Excerpt | None:
-    me, queue = ledger.me(), ledger.queue(query.role)
+    me = ledger.me()
+    queue = ledger.queue(query.role)
     if me.polity != query.polity:
         return None
     queue, skipped = queue.excerpt(query.place) if isinstance(query, m.AskExcerpt) else (queue, 0)

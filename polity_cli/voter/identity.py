@@ -63,7 +63,8 @@ class Identity:
     def follow(self) -> None:
         """Raise Unfit if this machine is a copy, and else keep the record up to date. For the voter."""
         self.refuse_copy()
-        old, now = self._read(), _marks()
+        old = self._read()
+        now = _marks()
         new = now
         if old is not None:  # a card may be missing early in a boot
             new = Marks(*(mark or kept for mark, kept in zip(now, old, strict=True)))

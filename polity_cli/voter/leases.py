@@ -179,7 +179,8 @@ def latest(db: LedgerDb, memory: Memory, role: str) -> Leased:
 
 def queue(db: LedgerDb, memory: Memory, role: str, tenure: Tenure) -> places.RoleQueue:
     """Return the lease and the waiters of a role, whose newest tenure the caller has read."""
-    key, note = places.key_of(role), bound.note_name(role)
+    key = places.key_of(role)
+    note = bound.note_name(role)
     leases = _real(db, memory, "role IN (?, ?) OR role BETWEEN ? AND ?", role, note, key, f"{key}~")
     _, term, left_ms = leases.pop(role, (None, 0, 0))
     leases.pop(ELECTORATE, None)
@@ -240,8 +241,10 @@ def _save_remainders(db: LedgerDb) -> None:
     """Replace each outdated lease by what is left of it. Earlier versions read the result like any lease."""
     with nullcontext() if db.is_in_transaction else db.transaction():
         # Read the clock under the write lock: a renewal in between would seem to be from the future.
-        now_ms, boot = _now_ms(), boot_id()
-        last_ms, released = _last_times(db, boot), _released(db)
+        now_ms = _now_ms()
+        boot = boot_id()
+        last_ms = _last_times(db, boot)
+        released = _released(db)
         remainders = []
         for row in _rows(db, _IS_OUTDATED, now_ms, boot):
             if row.role in released:
@@ -275,7 +278,8 @@ def _real(db: LedgerDb, memory: Memory, condition: str, *values: str) -> Leases:
 def _load(db: LedgerDb, condition: str, *values: str) -> Leases:
     """Return the rows that meet an SQL condition."""
     rows = _rows(db, condition, *values)
-    now_ms, boot = _now_ms(), boot_id()
+    now_ms = _now_ms()
+    boot = boot_id()
     leases: Leases = {}
     for row in rows:
         is_from_earlier_boot = row.is_from_earlier_boot(now_ms, boot)
