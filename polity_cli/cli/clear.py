@@ -51,11 +51,13 @@ def clear(role: str, node: str | None, options: Options) -> int:
                 hint="only `polity agent` remembers failed starts. If it should run there, see `polity "
                 "doctor`",
             )
-        found = {name: it.failure or it.line for name, it in sorted(answers.items()) if it.failure or it.line}
+        remembered = {name: work.failure or work.line for name, work in sorted(answers.items())}
+        found = {name: what for name, what in remembered.items() if what}
         silent = [name for name in nodes if name not in answers]
-        lines = [f"cleared on {name}: {what}" for name, what in found.items()] or [
-            f"{role} had nothing to clear"
-        ]
-        lines += [f"no answer from {', '.join(silent)}"] * bool(silent)
+        lines = [f"cleared on {name}: {what}" for name, what in found.items()]
+        if not found:
+            lines.append(f"{role} had nothing to clear")
+        if silent:
+            lines.append(f"no answer from {', '.join(silent)}")
         data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
         return invocation.report(Answer(data, "\n".join(map(printable, lines))))

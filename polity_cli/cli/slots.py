@@ -70,7 +70,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
         if line is not None:
-            voters = [it.name for it in session.members() if it.votes and it.status == "alive"]
+            voters = [node.name for node in session.members() if node.votes and node.status == "alive"]
             reports = read_reports(session, voters, roles=(), fresh_s=None, deadline=invocation.deadline)
             due = due_slots(line, count, cluster_time(reports, voters)) if reports else due
         runs = invocation.with_retries(

@@ -148,7 +148,8 @@ def _default_state_file(watch_settings: WatchSettings, settings: Settings, node:
         ).hexdigest()[:16]
         paths.append(file_of(settings.state_dir, settings.namespace, node, f"{name}.watch"))
     # Earlier versions named the file after the roles as typed, not normalized. Keep using such a file.
-    return next(filter(os.path.exists, paths), paths[-1])
+    as_typed, normalized = paths
+    return as_typed if os.path.exists(as_typed) else normalized
 
 
 def _parse_since(text: str, roles: tuple[str, ...]) -> tuple[str, int]:

@@ -88,12 +88,14 @@ def _of_seats(
     shown = [seat for seat in seating.held if not seat.tenure.is_paused] or seating.seats[:1]
     answers = [_describe(seat.role, seat.tenure, members, quiet=quiet, cached=cached) for seat in shown]
     if address or invocation.options.as_json:
-        answers = [_with_contact(invocation, it, cached=cached, is_required=address) for it in answers]
+        answers = [
+            _with_contact(invocation, answer, cached=cached, is_required=address) for answer in answers
+        ]
     data = {"role": shown[0].role, **answers[0].data, "seats": as_json(seating.seats), "waiting": waiting}
-    error = next((it.error for it in answers if it.error), None)
+    error = next((answer.error for answer in answers if answer.error), None)
     if not seating.held:
         error = RoleUnfilled(f"all {count} seats of {role} are vacant{FROM_LEDGER if cached else ''}")
-    text = "\n".join(it.text for it in answers if it.text)
+    text = "\n".join(answer.text for answer in answers if answer.text)
     answer = Answer({**data, "seconds": invocation.seconds()}, text, error)
     if not quiet:
         answer = _with_waiters(answer, waiting, separator="\n")

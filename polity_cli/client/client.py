@@ -240,7 +240,7 @@ class Client:
 
     def _pop(self, holding: HolderTerms | None) -> Connections | None:
         with self._lock:
-            found = next((it for it in reversed(self._idle) if it.suits(holding)), None)
+            found = next((idle for idle in reversed(self._idle) if idle.suits(holding)), None)
             if found is not None:
                 self._idle.remove(found)
         return found

@@ -167,7 +167,9 @@ def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadl
     if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:
         # Horizons only rise: a voter that shows none now had none when it made its list.
         states = _of_quorum(voters, lambda head: m.Read(*head, ELECTORATE), m.State, deadline, "try again")
-        page = listing.read(answers, electorate, {it.voter for it in states if it.confirmed_ballot == ZERO})
+        page = listing.read(
+            answers, electorate, {state.voter for state in states if state.confirmed_ballot == ZERO}
+        )
     return page
 
 

@@ -63,9 +63,10 @@ def check_seats(role: str, seats: int, slot: str = "") -> None:
             "a slot is used once, so it cannot have several holders", hint="give either a slot or --max"
         )
     if (excess := len(seat_name(role, seats).encode()) - MAX_ROLE_BYTES) > 0:
+        unit = "byte" if excess == 1 else "bytes"
         raise BadInput(
             f"the role name leaves no room for the suffix #{seats} of its last seat",
-            hint=f"shorten the name by {excess} byte{'s' * (excess > 1)}",
+            hint=f"shorten the name by {excess} {unit}",
         )
 
 
@@ -131,7 +132,8 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
     members = session.last_members or session.members()
     gone = [seat for seat in others if gone_word(seat.tenure, members)]
     text += f": {', '.join(str(seat.tenure.holder) for seat in held)}"
-    text += "".join(f"; {it.tenure.holder} holds {it.role}{gone_word(it.tenure, members)}" for it in gone)
+    for seat in gone:
+        text += f"; {seat.tenure.holder} holds {seat.role}{gone_word(seat.tenure, members)}"
     stuck = [seat for seat in gone if not (takes_over and seat.tenure.is_leased)]
     _, name, tenure = (stuck or others)[0]
     assert tenure.holder is not None

@@ -506,7 +506,9 @@ class Session:
     def list_leases(self, deadline: Deadline) -> list[tuple[RunningLease, ...]]:
         """See `queries.list_leases`."""
         with self._following(deadline) as electorate:
-            return [it.leases for it in queries.list_leases(self.voters, electorate, deadline=deadline)]
+            return [
+                answer.leases for answer in queries.list_leases(self.voters, electorate, deadline=deadline)
+            ]
 
     @contextmanager
     def _following(self, deadline: Deadline) -> Iterator[Electorate]:

@@ -30,7 +30,8 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     if uses.is_in_force(own):
         return
     others = {} if is_first else _in_force(session, role, deadline)
-    if use.kind is Kind.LOCK and any(not it.startswith(f"{uses.stem_of(role)}{Kind.LOCK}") for it in others):
+    lock_stem = f"{uses.stem_of(role)}{Kind.LOCK}"
+    if use.kind is Kind.LOCK and any(not other.startswith(lock_stem) for other in others):
         return
     # In this order, a run that is cut off leaves no record, and the next run starts over.
     _toggle(session, others | {name: own}, deadline)
@@ -84,5 +85,9 @@ def _in_force(session: Session, role: str, deadline: Deadline) -> dict[str, Tenu
     )
     session.records.follow(electorate)
     tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
-    tenures |= {it: session.tenure_of(it, deadline=deadline) for it in unsettled if it.startswith(stem)}
-    return {name: it for name, it in tenures.items() if name.startswith(stem) and uses.is_in_force(it)}
+    for name in unsettled:
+        if name.startswith(stem):
+            tenures[name] = session.tenure_of(name, deadline=deadline)
+    return {
+        name: tenure for name, tenure in tenures.items() if name.startswith(stem) and uses.is_in_force(tenure)
+    }

@@ -76,5 +76,7 @@ def config_path(option: str | None, environ: Mapping[str, str]) -> str:
     if named := option or variable(environ, "POLITY_CONFIG"):
         return expanded(named)
     home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
-    defaults = ("/etc/polity/polity.toml", os.path.join(home, "polity", "polity.toml"))
-    return expanded(next(filter(os.path.exists, defaults), ""))
+    for path in ("/etc/polity/polity.toml", os.path.join(home, "polity", "polity.toml")):
+        if os.path.exists(path):
+            return expanded(path)
+    return ""

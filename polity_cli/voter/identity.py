@@ -91,7 +91,9 @@ class Identity:
 
     def hint(self, join: str = "") -> str:
         """Return the two ways out. `join` is `polity join` with the address of another node, if known."""
-        command = f"{join or 'polity join ADDRESS'} --new-node{' --name NAME' * self.is_named_like_host}"
+        command = f"{join or 'polity join ADDRESS'} --new-node"
+        if self.is_named_like_host:
+            command += " --name NAME"
         return (
             f"if no other machine is {self.node}, join with {shell_option('--name', self.node)}. If this is "
             f"a copy, `{command}` makes it a node of its own"

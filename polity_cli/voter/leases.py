@@ -136,7 +136,7 @@ def change_notes(db: LedgerDb, change: NoteChange) -> bool:
         notes = set(bound.notes(rows))
         if may_note and change.wanted:
             db.execute_many(
-                _SAVE, [(*bound.note_of(it), 0, 0, "") for it in change.wanted if it not in notes]
+                _SAVE, [(*bound.note_of(lease), 0, 0, "") for lease in change.wanted if lease not in notes]
             )
             if bound.left_ms(rows) < change.least_ms:
                 _save(db, bound.raised(rows, change.raised_ms))
@@ -218,7 +218,7 @@ def running(db: LedgerDb, memory: Memory) -> list[RunningLease]:
 def longest_s(db: LedgerDb, memory: Memory) -> int:
     """Return the seconds until no command may run any more."""
     leases = running(db, memory)
-    return _seconds(max((it.left_ms for it in leases if not places.is_place(it.role)), default=0))
+    return _seconds(max((lease.left_ms for lease in leases if not places.is_place(lease.role)), default=0))
 
 
 def anonymize(db: LedgerDb) -> None:
