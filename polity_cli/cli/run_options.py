@@ -57,25 +57,49 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
 
 
 def finds_itself(command: str) -> bool:
-    """Whether a check searches command lines for a pattern that its own text matches."""
+    """Return whether a check searches command lines for a pattern that its own text matches."""
+    if "grep -v grep" in command:
+        return False
+    own_line = f"polity --health-cmd {command} --"
     with suppress(ValueError, re.error), catch_warnings(action="ignore"):
-        tokens = shlex.shlex(command, posix=True, punctuation_chars=True)
-        tokens.whitespace_split = True
-        steps = [
-            [*words] for is_sign, words in groupby(tokens, lambda it: not it.strip("();<>|&")) if not is_sign
-        ]
+        steps = _simple_commands(command)
         has_ps = any(basename(words[0]) == "ps" for words in steps)
         for words in steps:
-            names = set(map(basename, words))
-            flags = "".join(
-                _LONG_FLAGS.get(it, "") if it[:2] == "--" else it for it in words if it[:1] == "-"
-            )
-            searches = (names & {"pgrep", "pkill"} and "f" in flags) or (has_ps and names & {"grep", "egrep"})
-            pattern = next((it for it in reversed(words) if it[:1] != "-" and not it.isdigit()), "")
-            is_narrow = "x" in flags or "grep -v grep" in command
-            if searches and not is_narrow and re.search(pattern, f"polity --health-cmd {command} --"):
+            if _searches_command_lines(words, has_ps=has_ps) and re.search(_pattern_in(words), own_line):
                 return True
     return False
+
+
+def _simple_commands(line: str) -> list[list[str]]:
+    """Split a line of the shell at its operators, and each part into words. Raises ValueError."""
+    tokens = shlex.shlex(line, posix=True, punctuation_chars=True)
+    tokens.whitespace_split = True
+    parts = groupby(tokens, lambda token: not token.strip("();<>|&"))
+    return [list(words) for is_operator, words in parts if not is_operator]
+
+
+def _searches_command_lines(words: list[str], *, has_ps: bool) -> bool:
+    """Return whether a command is `pgrep -f`, or a `grep` beside `ps`, and accepts a part of a line."""
+    flags = ""
+    for word in words:
+        if word.startswith("--"):
+            flags += _LONG_FLAGS.get(word, "")
+        elif word.startswith("-"):
+            flags += word
+    if "x" in flags:
+        return False
+    names = set(map(basename, words))
+    if names & {"pgrep", "pkill"} and "f" in flags:
+        return True
+    return has_ps and bool(names & {"grep", "egrep"})
+
+
+def _pattern_in(words: list[str]) -> str:
+    """Return the last word that is neither an option nor a number."""
+    for word in reversed(words):
+        if not word.startswith("-") and not word.isdigit():
+            return word
+    return ""
 
 
 def health_of(

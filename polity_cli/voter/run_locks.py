@@ -120,9 +120,9 @@ class RunLock:
         """Return all that an earlier run has left behind, or None."""
         with suppress(ValueError, KeyError, TypeError, OverflowError):  # the file is empty or damaged
             found = json.loads(os.pread(self.fd, 4096, 0))
-            role, term = str(found["role"]), int(found["term"])
+            term = int(found["term"])
             return RunRecord(
-                role,
+                str(found["role"]),
                 int(found.get("lent", term)),
                 is_block="block" in found,
                 is_lent="lent" in found,
@@ -187,9 +187,8 @@ def lock_run(
     is the node's `polity agent`. With `passes_frozen`, one of the role's two locks may be taken. Raises
     BadConfiguration.
     """
-    name, other = role, role + _SPARE
-    if passes_frozen and _is_bound(_runner_socket(namespace, node, name, agent)):
-        name, other = other, name
+    takes_spare = passes_frozen and _is_bound(_runner_socket(namespace, node, role, agent))
+    name = role + _SPARE if takes_spare else role
     path = file_of_role(state_dir, namespace, node, name, "run")
     if lender is None or _has_agents_files(state_dir, namespace, node):
         lock = _lock(path, create=True)
@@ -197,11 +196,12 @@ def lock_run(
         lock = _lock_lent(path, name, lender)
     if lock is None:
         return None
-    lock.is_block, lock.name = is_block, _node_socket(namespace, node, name, agent)
+    lock.is_block = is_block
+    lock.name = _node_socket(namespace, node, name, agent)
     with suppress(BlockingIOError):
         lock.node_socket = _bind(lock.name)
         lock.runner_socket = _bind(_runner_socket(namespace, node, name, agent))
-        if passes_frozen or not _is_bound(_runner_socket(namespace, node, other, agent)):
+        if passes_frozen or not _is_bound(_runner_socket(namespace, node, role + _SPARE, agent)):
             return lock
     lock.close()
     return None
@@ -211,7 +211,9 @@ def term_of_block(
     state_dir: str, namespace: str, node: str, role: str, *, agent: str, lender: AgentFiles | None
 ) -> int:
     """Return the term of the block that has one of the role's locks while the other is free; otherwise 0."""
-    names = [it for it in (role, role + _SPARE) if _is_bound(_runner_socket(namespace, node, it, agent))]
+    names = [
+        name for name in (role, role + _SPARE) if _is_bound(_runner_socket(namespace, node, name, agent))
+    ]
     if len(names) != 1:
         return 0
     path = file_of_role(state_dir, namespace, node, names[0], "run")
@@ -371,7 +373,8 @@ def _is_unused(stat: os.stat_result) -> bool:
 
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
     """Return the files of the roles that are in use on this node."""
-    prefix, suffix = file_of(state_dir, namespace, node, ""), ".run"
+    prefix = file_of(state_dir, namespace, node, "")
+    suffix = ".run"
     try:
         files = [os.path.join(state_dir, name) for name in sorted(os.listdir(state_dir))]
     except OSError:
