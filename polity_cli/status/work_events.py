@@ -1,8 +1,8 @@
 """What has happened to the work of a service beside the changes of its role.
 
-A role often moves before its work has stopped, so kills, pins, blocks and unblocks come from the log of the
-work lock. A node that was cut off could write to no log. It has its latest kill, and its latest loss of the
-quorum, in its report.
+A role often moves before its work has stopped, and it stays during a restart for a changed line. So kills,
+such restarts, pins, blocks and unblocks come from the log of the work lock. A node that was cut off could
+write to no log. It has its latest kill, and its latest loss of the quorum, in its report.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,7 +23,7 @@ from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport
 
-_SHOWN = (reasons.WORK_KILLED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
+_SHOWN = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
 _LOST_QUORUM = "stopped the work, because this node reached no quorum"
 
 

@@ -153,7 +153,7 @@ class Term:
             return False
         custody.hear()
         if custody.holder.lost:
-            self._holder.lose(f"its work lock is lost: {custody.holder.lost}", boottime_s())
+            self._holder.lose(reasons.LOCK_LOST + custody.holder.lost, boottime_s())
             return False
         custody.follow_pin(may_unpin=self.role.can_do_without_pin)
         self._holder.is_pinned = custody.holder.is_pinned
@@ -314,8 +314,11 @@ class Term:
 
     def _give_lock_back(self) -> None:
         custody = self._custody
+        reason = custody.last_words
+        if isinstance(self.stopped_for, Replace) and not custody.has_killed:
+            reason = reasons.CHANGED  # the role keeps its term, so only this log can tell
         with suppress(PolityError):  # the supervisor tries again
-            custody.lock.give_back(custody.held, custody.last_words)
+            custody.lock.give_back(custody.held, reason)
             self.is_clear = True
 
     def _why_ended(self) -> Ended:

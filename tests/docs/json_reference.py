@@ -457,7 +457,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _ROLE_NAME,
         Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),
         Key("tenures", "[tenure]", "newest last"),
-        _more("events", "[work event]", "a service's kills, pins, blocks and lost quorums, newest last"),
+        _more("events", "[work event]", "a service's kills, pins, blocks and the like, newest last"),
         Key("missing", "[count]", "terms between them that no answering voter knows"),
         _more("lacks_early_terms", "yes/no", "the same for the terms before them"),
         _SOURCE,
