@@ -93,7 +93,9 @@ class Term:
         if lock and not (holder.lost or stop.is_set()):
             return lock
         self.role.close()
-        return Ended(ROLE_LOST, lost=holder.lost) if holder.lost else STOPPED
+        if holder.lost:
+            return Ended(ROLE_LOST, lost=holder.lost)
+        return self._with_cause(STOPPED) if node.ending.is_set() else STOPPED
 
     def inherit(self, holding: Holding, lock: Tenancy) -> None:
         """Continue after step 2, which the program before this one has taken."""
@@ -296,10 +298,14 @@ class Term:
             self._bulletin.reporter.describe(killed_at=int(time()))
         if is_gone and not keeps_pin:
             self._give_lock_back()
-        if ended.stopped_by:
-            cause = reasons.CHANGED if self.stopped_for else self._node.control.stop_cause()
-            ended = ended._replace(stop_cause=cause)
-        return ended._replace(may_run_on=not is_gone)
+        return self._with_cause(ended)._replace(may_run_on=not is_gone)
+
+    def _with_cause(self, ended: Ended) -> Ended:
+        """Add who has asked for the stop, if anybody has. This may ask systemd, and take long."""
+        if not ended.stopped_by:
+            return ended
+        cause = reasons.CHANGED if self.stopped_for else self._node.control.stop_cause()
+        return ended._replace(stop_cause=cause)
 
     def _let_go(self) -> Ended:
         """Take step 5 under the running members."""
@@ -346,7 +352,7 @@ class Term:
         self.role.close()
         if left and self._has_role:
             with suppress(PolityError):
-                self.role.held.give_back(released=False, reason=ended.reason)
+                self.role.held.give_back(released=False, reason=self._with_cause(ended).reason)
                 self._has_role = False
 
     def _environment(self) -> dict[str, str]:

@@ -177,6 +177,7 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     wait_for(lambda: "starting (waits for the work on db1" in db3.do("polity service list"), 30, "the block")
     for command in ("who", "log"):
         assert "only when its work on db1 has stopped" in db3.run(f"polity {command} busy").stderr
+    assert "stopped by `systemctl stop`" in db3.do("polity log busy")
     assert db2.property("busy", "ActiveEnterTimestampMonotonic") == "0"
     assert answer(db3, "service unblock busy --yes")["node"] == "db1"
     assert running(site, "busy") is db2
