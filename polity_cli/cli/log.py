@@ -55,7 +55,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
 
     Lines without a term show when the work of a service was killed, restarted for a changed line, pinned,
-    unpinned, blocked or unblocked, and when each node last stopped it for lack of a quorum.
+    unpinned, blocked or unblocked, and when a node stopped it for lack of a quorum.
 
     The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
     time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is

@@ -27,6 +27,8 @@ from polity_cli.wire.report import (
 )
 
 _MOST_REMEMBERED = MOST_WORK // 2
+_MOST_LOST_QUORUMS = 10
+"""For each role. That covers the terms that `polity log` shows by default."""
 _RUNS_RETURN_S = 10.0
 """Runs connect to a restarted agent within this time. Until then their absence proves nothing."""
 
@@ -97,14 +99,15 @@ class Board:
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
-        if not new.unconfirmed_term:  # a `polity run` ends with its quorum, and its successor knows nothing
-            new = new._replace(unconfirmed_term=old.unconfirmed_term, unconfirmed_at=old.unconfirmed_at)
+        # A run tells only its own latest loss, and a `polity run` ends with it.
+        later = [loss for loss in told.lost_quorums if loss not in old.lost_quorums]
+        new = new._replace(lost_quorums=(*old.lost_quorums, *later)[-_MOST_LOST_QUORUMS:])
         if new.members:
             self._forget_former_roles(new)
         self._remembered[new.role] = new
         if len(self._remembered) > _MOST_REMEMBERED:
             del self._remembered[next(iter(self._remembered))]
-        if new.failure != old.failure:
+        if new.failure != old.failure or later:
             self.wake()
 
     def _forget_former_roles(self, tie: WorkReport) -> None:
@@ -182,8 +185,7 @@ class Board:
             yield work._replace(
                 phase_s=now_s - since_s,
                 failure=remembered.failure,
-                unconfirmed_term=remembered.unconfirmed_term,
-                unconfirmed_at=remembered.unconfirmed_at,
+                lost_quorums=remembered.lost_quorums,
             )
         for added in self._found.work:
             told = rest.pop(added.role, added)

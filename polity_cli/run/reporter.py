@@ -20,7 +20,7 @@ from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
 from polity_cli.transport.questions import Body, decode, question
-from polity_cli.wire.report import STEADY_S, TELL, Origin, Phase, WorkReport
+from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, WorkReport
 from polity_cli.wire.ties import Findings
 
 _RECONNECT_S = 3.0
@@ -135,7 +135,7 @@ class Reporter:
 
     def on_lost_quorum(self, term: int) -> None:
         """Say that the work of this term was stopped for lack of a quorum, which no voter could log."""
-        self.describe(unconfirmed_term=term, unconfirmed_at=int(time()))
+        self.describe(lost_quorums=(LostQuorum(term, int(time())).text,))
 
     def excuse_start(self) -> None:
         """Do not count the coming end as a failed start. The run checks its cause before it stands by."""

@@ -2,7 +2,7 @@
 
 A role often moves before its work has stopped, and it stays during a restart for a changed line. So kills,
 such restarts, pins, blocks and unblocks come from the log of the work lock. A node that was cut off could
-write to no log. It has its latest kill, and its latest loss of the quorum, in its report.
+write to no log. It has its latest kill, and its latest losses of the quorum, in its report.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +21,7 @@ from polity_cli.status.blocks import Block, blocks_in
 from polity_cli.status.judge_nodes import duration
 from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import NodeReport
+from polity_cli.wire.report import LostQuorum, NodeReport
 
 _SHOWN = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
 _LOST_QUORUM = "stopped the work, because this node reached no quorum"
@@ -100,8 +100,16 @@ def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
 def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
     """Yield an event for each term in the log whose holder reports that it has lost the quorum."""
     for entry in role_log:
-        report = reports.get(entry.holder or "", NodeReport())
-        for work in report.work:
-            if work.unconfirmed_term == entry.term:
-                at = max(work.unconfirmed_at, entry.at)  # the node's clock may be behind
-                yield WorkEvent(at, str(entry.holder), _LOST_QUORUM)
+        if entry.holder is None or entry.holder not in reports:
+            continue
+        for loss in _losses_in(reports[entry.holder]):
+            if loss.term == entry.term:
+                at = max(loss.at, entry.at)  # the node's clock may be behind
+                yield WorkEvent(at, entry.holder, _LOST_QUORUM)
+
+
+def _losses_in(report: NodeReport) -> Iterator[LostQuorum]:
+    for work in report.work:
+        for text in work.lost_quorums:
+            if loss := LostQuorum.of(text):
+                yield loss

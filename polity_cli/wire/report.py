@@ -61,6 +61,25 @@ class Phase(StrEnum):
     """No run is left on the node."""
 
 
+class LostQuorum(NamedTuple):
+    """A node has stopped the work of `term` at the Unix time `at`, because it reached no quorum."""
+
+    term: int
+    at: int
+
+    @property
+    def text(self) -> str:
+        return f"{self.term} {self.at}"
+
+    @staticmethod
+    def of(text: str) -> "LostQuorum | None":
+        """Read a `text`. Returns None for anything else."""
+        term, _, at = text.partition(" ")
+        if not (term.isdecimal() and at.isdecimal() and int(at) < _LAST_TIME):
+            return None
+        return LostQuorum(int(term), int(at))
+
+
 class WorkReport(NamedTuple):
     """A service or a job on one node. Times that must outlast a boot are Unix times by the node's clock."""
 
@@ -115,9 +134,8 @@ class WorkReport(NamedTuple):
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
     killed_at: int = 0
     """When this supervisor last had to kill its work."""
-    unconfirmed_term: int = 0
-    unconfirmed_at: int = 0
-    """The latest term in which the node has stopped the service for lack of a quorum, and when it did."""
+    lost_quorums: tuple[str, ...] = ()
+    """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
     can_reload: bool = False
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
     reload_error: str = ""

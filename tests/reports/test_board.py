@@ -41,12 +41,15 @@ def run(board, work):
     return heard
 
 
-def test_a_lost_quorum_outlasts_its_run(board):
-    run(board, WEB._replace(unconfirmed_term=7, unconfirmed_at=900))
+def test_the_latest_lost_quorums_outlast_their_runs(board):
+    losses = [f"{term} 900" for term in range(1, 13)]
+    for loss in losses:
+        for _ in range(2):  # each report of a run repeats it
+            run(board, WEB._replace(lost_quorums=(loss,)))
     with board.connection() as tell:
         tell(WEB.data(), print)
         [work] = report(board).work
-    assert (work.unconfirmed_term, work.unconfirmed_at) == (7, 900)
+    assert list(work.lost_quorums) == losses[-10:]
 
 
 def test_only_supervisors_hear_the_log_level_and_each_change_of_it(board):

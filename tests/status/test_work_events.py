@@ -62,11 +62,18 @@ def test_a_block_is_a_work_lock_that_outstays_its_role(role_log, lock_log, block
 
 
 @pytest.mark.parametrize(
-    ("node", "term", "at", "shown"),
-    [("n1", 1, 50, [50]), ("n1", 1, 5, [10]), ("n2", 1, 50, []), ("n1", 2, 50, []), ("n1", 0, 0, [])],
+    ("node", "told", "shown"),
+    [
+        ("n1", "1 50", [50]),
+        ("n1", "1 5", [10]),
+        ("n2", "1 50", []),
+        ("n1", "2 50", []),
+        ("n1", "1 soon", []),
+        ("n1", f"1 {10**30}", []),
+    ],
 )
-def test_a_lost_quorum_shows_within_the_term_of_the_node_that_reports_it(node, term, at, shown):
-    report = NodeReport(work=(WorkReport("web", unconfirmed_term=term, unconfirmed_at=at),))
+def test_a_lost_quorum_shows_within_the_term_of_the_node_that_reports_it(node, told, shown):
+    report = NodeReport(work=(WorkReport("web", lost_quorums=("99 70", told)),))
     assert [event.at for event in lost_quorums({node: report}, MOVED)] == shown
 
 
