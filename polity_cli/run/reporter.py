@@ -47,6 +47,7 @@ class Reporter:
         """Whether the latest start has succeeded, so that a failure is no failed start."""
         self._is_unfit = False
         self._has_thread = False
+        self._unconfirmed_term = 0
         self._closed = Stop()
 
     @property
@@ -134,7 +135,13 @@ class Reporter:
                 self._send()
 
     def on_lost_quorum(self, term: int) -> None:
-        """Say that the work of this term was stopped for lack of a quorum, which no voter could log."""
+        """Say that the work of this term was stopped for lack of a quorum, which no voter could log.
+
+        The time of the first call for a term counts.
+        """
+        if term == self._unconfirmed_term:
+            return
+        self._unconfirmed_term = term
         self.describe(lost_quorums=(LostQuorum(term, int(time())).text,))
 
     def excuse_start(self) -> None:

@@ -7,6 +7,7 @@ write to no log. It has its latest kill, and its latest losses of the quorum, in
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from time import time
 from typing import NamedTuple
 
@@ -99,13 +100,15 @@ def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
 
 def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
     """Yield an event for each term in the log whose holder reports that it has lost the quorum."""
-    for entry in role_log:
+    ends = [inf, *(entry.at for entry in role_log)]
+    for entry, end_at in zip(role_log, ends, strict=False):
         if entry.holder is None or entry.holder not in reports:
             continue
         for loss in _losses_in(reports[entry.holder]):
             if loss.term == entry.term:
-                at = max(loss.at, entry.at)  # the node's clock may be behind
-                yield WorkEvent(at, entry.holder, _LOST_QUORUM)
+                # The line belongs below its term, whatever the node's clock says.
+                at = max(min(loss.at, end_at - 1), entry.at)
+                yield WorkEvent(int(at), entry.holder, _LOST_QUORUM)
 
 
 def _losses_in(report: NodeReport) -> Iterator[LostQuorum]:

@@ -292,6 +292,8 @@ class Term:
         custody = self._custody
         keeps_pin = self._holder.is_pinned
         ended = self._why_ended()
+        if ended.has_lost_quorum:  # now, because the silent voters delay the end of the term
+            self._bulletin.reporter.on_lost_quorum(self.role.held.tenure.term)
         limit = limit_of(self._node, self.role.held, self._holder)
         is_gone = custody.end(limit, partial(self._on_blocked, ended), self.role.step)
         if custody.has_killed:

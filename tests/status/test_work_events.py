@@ -66,6 +66,8 @@ def test_a_block_is_a_work_lock_that_outstays_its_role(role_log, lock_log, block
     [
         ("n1", "1 50", [50]),
         ("n1", "1 5", [10]),
+        ("n1", "1 500", [99]),
+        ("n2", "2 500", [500]),
         ("n2", "1 50", []),
         ("n1", "2 50", []),
         ("n1", "1 soon", []),
