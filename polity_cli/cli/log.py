@@ -15,7 +15,14 @@ from polity_cli.client.explain import never_held
 from polity_cli.client.local import known_history
 from polity_cli.consensus.history import HistoryEntry, missing
 from polity_cli.consensus.tenure import check_role
-from polity_cli.run.reasons import CLOSED, FORMER_RUN_STARTS, LEFT_HELD, NOT_STARTED, RUN_STARTS
+from polity_cli.run.reasons import (
+    CLOSED,
+    FORMER_RUN_STARTS,
+    LEFT_HELD,
+    NOT_STARTED,
+    RUN_STARTS,
+    WHY_LEFT_HELD,
+)
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.slot_user import SlotUser, split_note
 from polity_cli.status.role_log import Move, RoleLog, move_of, read_log
@@ -27,7 +34,7 @@ _PLAIN = {
     RUN_STARTS: _STARTED_HERE,
     FORMER_RUN_STARTS: _STARTED_HERE,
     CLOSED: "the Python program stopped its work, and gave the role back",
-    LEFT_HELD: "given back late: the holder had no quorum, polity was killed there, or the machine went down",
+    LEFT_HELD: f"given back late: {WHY_LEFT_HELD}",
     NOT_STARTED: "given back before the work had started",
 }
 """What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""

@@ -16,7 +16,7 @@ from polity_cli.notify.journal import Incident, IncidentKind, Journal, Told
 from polity_cli.notify.snapshot import Moment, Retries, StatusSnapshot, find_row, is_unsettled
 from polity_cli.notify.subjects import is_failed_job, subject_of, subject_of_take_overs
 from polity_cli.notify.takeovers import TakeOver
-from polity_cli.run.reasons import LEFT_HELD
+from polity_cli.run.reasons import LEFT_HELD, WHY_LEFT_HELD
 from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.kinds import ProblemKind
@@ -215,7 +215,7 @@ def _incident_of(move: TakeOver, now: Moment) -> Incident:
         text = f"{move.holder} has taken {move.seat} over from {move.previous}: {move.reason}"
     else:
         kind = IncidentKind.OUTAGE
-        why = "the machine went down, or polity was killed there" if move.reason == LEFT_HELD else move.reason
+        why = WHY_LEFT_HELD if move.reason == LEFT_HELD else move.reason
         text = f"{move.seat} was down, and is back on {move.holder}: {why}"
     subject = subject_of_take_overs(move.seat)
     return Incident(
