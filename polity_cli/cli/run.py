@@ -21,14 +21,12 @@ from polity_cli.cli.options import (
     with_options,
 )
 from polity_cli.cli.run_options import health_of, health_options, whole_seconds
-from polity_cli.consensus.slot import MAX_SLOT_BYTES, NO_SLOT, check_slot
+from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
 from polity_cli.run.job import LINGER_S, Bounds, Job
 from polity_cli.run.process.privileges import renounce
-from polity_cli.run.slots.attempts import attempt_slot
+from polity_cli.run.slots.attempts import MOST_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
-
-_MOST_RETRIES = 9
 
 
 class RunCommand(Command):
@@ -114,7 +112,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
 )
 @click.option(
     "--retries",
-    type=click.IntRange(0, _MOST_RETRIES),
+    type=click.IntRange(0, MOST_RETRIES),
     metavar="N",
     default=0,
     show_default=True,
@@ -327,13 +325,8 @@ def _check_attempts(job: Job, option: str) -> None:
             f"{option} needs --slot or --slot-id",
             hint="the voters count attempts for a slot; to keep a service running, use --wait and --lease",
         )
-    # After a letter, the attempts could sort behind the next ID.
-    room = MAX_SLOT_BYTES - len(attempt_slot("", 1 + _MOST_RETRIES))
-    if not job.line and (not job.slot[-1].isdigit() or len(job.slot) > room or job.attempt > 1):
-        raise BadInput(
-            f"the ID {job.slot} does not work with {option}",
-            hint=f"give up to {room} characters without +try, and end with a digit: 2026-11-24, build-7",
-        )
+    if not job.line:
+        check_id_for_attempts(job.slot, option)
 
 
 def _linger_s(linger: float, slot: str) -> float:

@@ -1,12 +1,6 @@
 """The options that `polity run` and `polity service add` share."""
 
-import re
-import shlex
 from collections.abc import Callable
-from contextlib import suppress
-from itertools import groupby
-from os.path import basename
-from warnings import catch_warnings
 
 import click
 from click.core import ParameterSource
@@ -15,8 +9,8 @@ from polity_cli.cli import terminal
 from polity_cli.cli.options import Function, SecondsRange, add_options, seconds_option
 from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck
+from polity_cli.run.process.checker import finds_itself
 
-_LONG_FLAGS = {"--full": "f", "--exact": "x"}
 _DOCKER = HealthCheck("")
 
 
@@ -54,52 +48,6 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             help="Failures in this time after the start do not count, until a check succeeds.",
         ),
     )
-
-
-def finds_itself(command: str) -> bool:
-    """Return whether a check searches command lines for a pattern that its own text matches."""
-    if "grep -v grep" in command:
-        return False
-    own_line = f"polity --health-cmd {command} --"
-    with suppress(ValueError, re.error), catch_warnings(action="ignore"):
-        steps = _simple_commands(command)
-        has_ps = any(basename(words[0]) == "ps" for words in steps)
-        for words in steps:
-            if _searches_command_lines(words, has_ps=has_ps) and re.search(_pattern_in(words), own_line):
-                return True
-    return False
-
-
-def _simple_commands(line: str) -> list[list[str]]:
-    """Split a line of the shell at its operators, and each part into words. Raises ValueError."""
-    tokens = shlex.shlex(line, posix=True, punctuation_chars=True)
-    tokens.whitespace_split = True
-    parts = groupby(tokens, lambda token: not token.strip("();<>|&"))
-    return [list(words) for is_operator, words in parts if not is_operator]
-
-
-def _searches_command_lines(words: list[str], *, has_ps: bool) -> bool:
-    """Return whether a command is `pgrep -f`, or a `grep` beside `ps`, and accepts a part of a line."""
-    flags = ""
-    for word in words:
-        if word.startswith("--"):
-            flags += _LONG_FLAGS.get(word, "")
-        elif word.startswith("-"):
-            flags += word
-    if "x" in flags:
-        return False
-    names = set(map(basename, words))
-    if names & {"pgrep", "pkill"} and "f" in flags:
-        return True
-    return has_ps and bool(names & {"grep", "egrep"})
-
-
-def _pattern_in(words: list[str]) -> str:
-    """Return the last word that is neither an option nor a number."""
-    for word in reversed(words):
-        if not word.startswith("-") and not word.isdigit():
-            return word
-    return ""
 
 
 def health_of(

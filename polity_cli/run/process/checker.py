@@ -7,14 +7,19 @@ process group (`parent_death.py`).
 """
 
 import os
+import re
 import select
+import shlex
 import signal
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
+from itertools import groupby
 from math import ceil
+from os.path import basename
 from time import sleep
 from typing import NoReturn
+from warnings import catch_warnings
 
 from polity_cli.run.job import HealthCheck
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, exit_code_of
@@ -25,6 +30,9 @@ from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.signals import STOP_SIGNALS
+
+_LONG_FLAGS = {"--full": "f", "--exact": "x"}
+"""The options of pgrep(1) that `finds_itself` knows."""
 
 
 class Checker:
@@ -125,3 +133,52 @@ def _redirect(source: int, *targets: int) -> None:
         os.set_inheritable(target, True)
     if source not in targets:  # it is one of them if polity was started with that stream closed
         os.close(source)
+
+
+# Checks that never fail
+
+
+def finds_itself(command: str) -> bool:
+    """Return whether a check searches command lines for a pattern that its own text matches."""
+    if "grep -v grep" in command:
+        return False
+    own_line = f"polity --health-cmd {command} --"
+    with suppress(ValueError, re.error), catch_warnings(action="ignore"):
+        steps = _simple_commands(command)
+        has_ps = any(basename(words[0]) == "ps" for words in steps)
+        for words in steps:
+            if _searches_command_lines(words, has_ps=has_ps) and re.search(_pattern_in(words), own_line):
+                return True
+    return False
+
+
+def _simple_commands(line: str) -> list[list[str]]:
+    """Split a line of the shell at its operators, and each part into words. Raises ValueError."""
+    tokens = shlex.shlex(line, posix=True, punctuation_chars=True)
+    tokens.whitespace_split = True
+    parts = groupby(tokens, lambda token: not token.strip("();<>|&"))
+    return [list(words) for is_operator, words in parts if not is_operator]
+
+
+def _searches_command_lines(words: list[str], *, has_ps: bool) -> bool:
+    """Return whether a command is `pgrep -f`, or a `grep` beside `ps`, and accepts a part of a line."""
+    flags = ""
+    for word in words:
+        if word.startswith("--"):
+            flags += _LONG_FLAGS.get(word, "")
+        elif word.startswith("-"):
+            flags += word
+    if "x" in flags:
+        return False
+    names = set(map(basename, words))
+    if names & {"pgrep", "pkill"} and "f" in flags:
+        return True
+    return has_ps and bool(names & {"grep", "egrep"})
+
+
+def _pattern_in(words: list[str]) -> str:
+    """Return the last word that is neither an option nor a number."""
+    for word in reversed(words):
+        if not word.startswith("-") and not word.isdigit():
+            return word
+    return ""

@@ -6,6 +6,10 @@ each slot once, allow each attempt once.
 
 import re
 
+from polity_cli.consensus.slot import MAX_SLOT_BYTES
+from polity_cli.errors import BadInput
+
+MOST_RETRIES = 9
 _LATER_ATTEMPT = re.compile(r"(.+)\+try([2-9]|[1-9][0-9]+)")
 
 
@@ -20,3 +24,15 @@ def split_attempt(recorded: str) -> tuple[str, int]:
     if found is None:
         return recorded, 1
     return found[1], int(found[2])
+
+
+def check_id_for_attempts(slot_id: str, option: str) -> None:
+    """Raise BadInput unless the ID can have the several attempts that `option` asks for."""
+    room = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MOST_RETRIES))
+    _, attempt = split_attempt(slot_id)
+    # After a letter, the attempts could sort behind the next ID.
+    if not slot_id[-1].isdigit() or len(slot_id) > room or attempt > 1:
+        raise BadInput(
+            f"the ID {slot_id} does not work with {option}",
+            hint=f"give up to {room} characters without +try, and end with a digit: 2026-11-24, build-7",
+        )
