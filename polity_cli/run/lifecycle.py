@@ -194,7 +194,7 @@ class Run:
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
-            logger.debug("%s: keeps it, because of --keep: %s", held.job.role, ended.reason)
+            logger.debug("%s: keeps it after the work, as it was asked to: %s", held.job.role, ended.reason)
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()

@@ -39,7 +39,7 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
     assert "self._lose(WATCHDOG_KILLED)" in inspect.getsource(runner)
-    assert f'"{reasons.LOCK_LOST}' in inspect.getsource(term)
+    assert "reasons.LOCK_LOST" in inspect.getsource(term)
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:
