@@ -16,6 +16,9 @@ from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
+_NEWS_S = 2.0
+"""Ample for the news of a crash to pass from systemd through the supervisor to the agent."""
+
 
 class CapturedCommand(SupervisedCommand):
     """One attempt of a job that `polity job add` has set up."""
@@ -56,5 +59,7 @@ class CapturedCommand(SupervisedCommand):
             ended = super().run(held)
         if ended.own_code is None:
             return ended
-        # `dump | gzip` ends with 0 as soon as the database is gone, which is before the next look.
-        return ended._replace(unhealthy=service.why_gone(held.client))
+        # `dump | gzip` ends with 0 as soon as the database is gone, even before the supervisor knows that.
+        # Nothing renews the job's lease any more, so this takes only a small part of it.
+        limit_s = min(_NEWS_S, held.job.bounds.grace_s / 4) if ended.code == 0 else 0.0
+        return ended._replace(unhealthy=service.why_gone_within(held.client, limit_s))

@@ -14,7 +14,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.only_if import check_failed
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
@@ -31,12 +31,16 @@ class OwnService:
 
     def __init__(self, role: str) -> None:
         self._role = role
+        self._restarts = 0
+        """How many restarts after a crash the service had at the latest look. Old ones drop out."""
 
     def check_up(self, session: Session, *, names_other_nodes: bool) -> None:
         """Raise NotFit unless this node's agent reports the service as up. Raises PolityError."""
         self._role = session.name_of(self._role, deadline=Deadline(QUERY_TIMEOUT_S))
-        phases = self._phases_here(session)
+        report = self._report_here(session)
+        phases = _phases_in(report)
         if Phase.UP in phases:
+            self._restarts = _restarts_in(report)
             return
         why = f"{self._role} is not up on {session.node}"
         if not session.has_agent:
@@ -48,12 +52,25 @@ class OwnService:
         raise check_failed(why, why, hint)
 
     def why_gone(self, client: Client) -> str:
-        """Say that the service has left this node, or return "". A silent agent proves nothing."""
+        """Say that the service has crashed or left this node, or return "". A silent agent proves nothing."""
         with suppress(PolityError), client.session() as session:
-            phases = self._phases_here(session)
-            if phases and not phases & _STILL_HERE:
+            report = self._report_here(session)
+            phases = _phases_in(report)
+            if not phases:
+                return ""
+            if not phases & _STILL_HERE:
                 return f"{self._role} is no longer up on {session.node}"
+            if _restarts_in(report) > self._restarts:
+                return f"{self._role} has crashed on {session.node}"
+            self._restarts = _restarts_in(report)
         return ""
+
+    def why_gone_within(self, client: Client, limit_s: float) -> str:
+        """Like `why_gone`, but keep looking for a while."""
+        deadline = Deadline(limit_s)
+        while not (why := self.why_gone(client)) and deadline.left_s():
+            sleep(min(_LOOK_S, deadline.left_s()))
+        return why
 
     @contextmanager
     def watched(self, client: Client, on_gone: Callable[[str], object]) -> Iterator[None]:
@@ -72,13 +89,17 @@ class OwnService:
         finally:
             ended.set()
 
-    def _phases_here(self, session: Session) -> set[str]:
+    def _report_here(self, session: Session) -> NodeReport:
         reports = read_reports(session, [session.node], roles=[self._role], fresh_s=None)
-        return _phases_in(reports.get(session.node, NodeReport()))
+        return reports.get(session.node, NodeReport())
 
     def _nodes_where_up(self, session: Session) -> list[str]:
         reports = read_reports(session, roles=[self._role], fresh_s=None)
         return [node for node, report in reports.items() if Phase.UP in _phases_in(report)]
+
+
+def _restarts_in(report: NodeReport) -> int:
+    return sum(work.restarts for work in report.work)
 
 
 def _phases_in(report: NodeReport) -> set[str]:

@@ -10,14 +10,14 @@ from polity_cli.jobs import with_service
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.job import Job
+from polity_cli.run.job import Bounds, Job
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.wire.report import NodeReport, WorkReport
 
 DUMP = Definition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
-RUN = Job("dump", ("true",), wait=True)
+RUN = Job("dump", ("true",), Bounds(grace_s=0.2), wait=True)
 SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
 
 
@@ -55,3 +55,22 @@ def test_an_end_with_0_is_no_success_if_the_service_has_left(
     held = Mock(job=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
     ended = command_with(phase, monkeypatch).run(held)
     assert (ended.has_failed, ending_of(ended.reason).calls_for_retry) == (is_retried, is_retried)
+
+
+@pytest.mark.parametrize(
+    ("news", "why"),
+    [({"phase": "stopping"}, "db is no longer up on db1"), ({"restarts": 2}, "db has crashed on db1")],
+)
+def test_the_news_of_a_crash_may_come_after_the_end_of_the_job(
+    news: dict[str, object], why: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command = command_with("up", monkeypatch)
+    up = WorkReport("db", "service", phase="up", restarts=1)
+    reports = [{"db1": NodeReport(work=(work,))} for work in (up, up, up._replace(**news))]
+    monkeypatch.setattr(with_service, "read_reports", Mock(side_effect=reports))
+    monkeypatch.setattr(with_service, "start_thread", Mock())
+    monkeypatch.setattr(with_service, "sleep", Mock())
+    monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
+    command.check_fit(SESSION, RUN)
+    held = Mock(job=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))
+    assert command.run(held).unhealthy == why
