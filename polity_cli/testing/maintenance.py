@@ -11,9 +11,14 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.consensus.uses import Kind
+from polity_cli.maintenance.departures import Departure, Departures
 from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance.evacuation import Evacuation, Orders
+from polity_cli.maintenance.moved_services import MovedServices
+from polity_cli.maintenance.objections import Objections
 from polity_cli.maintenance.patience import Obstacle
 from polity_cli.maintenance.pause import Pause
+from polity_cli.run.takeover import Lapses
 from polity_cli.testing.blocks import Blocks
 
 
@@ -22,23 +27,85 @@ class FakeDrain(Drain):
         super().__init__(node, reason, force=force)
         self._blocks = blocks
 
-    def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        pass  # `_lack` waits for all blocks of the node
+    def _new_objections(self) -> Objections:
+        return _Objections(self._blocks, self.node, self._lapses)
 
-    def _adopt_moves(self, session: Session) -> None:
-        pass  # a block in memory is up as soon as it holds its role
+    def _new_services(self) -> MovedServices:
+        return _MovedServices(self.node)
 
-    def _adopt_failures(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        pass
+    def _new_evacuation(self, orders: Orders, objections: Objections, services: MovedServices) -> Evacuation:
+        return _Evacuation(self._blocks, orders, objections, services, self._lapses)
 
-    def _await_arrivals(self, session: Session, *, is_last: bool) -> None:
-        pass
 
-    def _unproven(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        pass
+class _Objections(Objections):
+    def __init__(self, blocks: Blocks, node: str, lapses: Lapses) -> None:
+        super().__init__(node, lapses)
+        self._blocks = blocks
+
+    def _needed_for_quorum(
+        self, session: Session, tenures: Mapping[str, Tenure], state: str
+    ) -> Obstacle | None:
+        """Count each voter as present unless it is drained, and wait for all blocks of a drained node."""
+        drained = drained_in(tenures)
+        electorate = session.electorate()
+        present = {voter.voter for voter in electorate.voters if voter.node not in (self._node, *drained)}
+        if not electorate.is_quorum(present):
+            return Obstacle(
+                f"{self._node} {state}: the other voters are too few for a quorum", hint="undrain them first"
+            )
+        for role, tenure in tenures.items():
+            is_stopping = tenure.holder != self._node and self._node in self._blocks.working_nodes(role)
+            if is_stopping and self._node in drained:
+                return Obstacle(f"{role} is leaving {self._node}", hint="wait longer with --timeout")
+        return None
 
     def _stands_by(self, session: Session, role: str) -> bool:
-        return self.node in self._blocks.waiters(role)
+        return self._node in self._blocks.waiters(role)
+
+    def _service_not_up_elsewhere(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        pass
+
+
+class _MovedServices(MovedServices):
+    """A block in memory is up as soon as it holds its role."""
+
+    def await_arrivals(self, session: Session, *, is_last: bool) -> None:
+        pass
+
+    def adopt_earlier_moves(self, session: Session) -> None:
+        pass
+
+    def adopt_failures(
+        self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
+    ) -> None:
+        pass
+
+
+class _Departures(Departures):
+    def __init__(self, blocks: Blocks, node: str, services: MovedServices) -> None:
+        super().__init__(node, services)
+        self._blocks = blocks
+
+    def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        pass  # `_Objections` waits for all blocks of the node
+
+    def _await(self, session: Session, role: str, departure: Departure) -> Obstacle | None:
+        if self._node in self._blocks.working_nodes(role):
+            return self._leaving(role)
+        is_start_expected = departure.start_by and self._blocks.waiters(split_seat(role)[0])
+        if is_start_expected and session.tenure_of(role).is_vacant:
+            return self._leaving(role)
+        self._ended.add((role, departure.term))
+        return None
+
+
+class _Evacuation(Evacuation):
+    def __init__(
+        self, blocks: Blocks, orders: Orders, objections: Objections, services: MovedServices, lapses: Lapses
+    ) -> None:
+        super().__init__(orders, objections, services, lapses)
+        self._blocks = blocks
+        self._departures = _Departures(blocks, orders.node, services)
 
     def _move(
         self, session: Session, role: str, tenure: Tenure, kind: Kind | None, drained: Collection[str]
@@ -46,30 +113,10 @@ class FakeDrain(Drain):
         self._standbys[role] = cast(Any, _Standbys(self._blocks.waiters(split_seat(role)[0])))
         return super()._move(session, role, tenure, kind, drained)
 
-    def _await_move(self, session: Session, role: str, move: Any) -> Obstacle | None:
-        is_awaited = move.start_by and self._blocks.waiters(split_seat(role)[0])
-        if self.node in self._blocks.working_nodes(role) or (
-            is_awaited and session.tenure_of(role).is_vacant
-        ):
-            return Obstacle(f"{role} is leaving {self.node}", hint="wait longer with --timeout")
-        self._ended.add((role, move.term))
-        return None
-
-    def _lack(self, session: Session, tenures: Mapping[str, Tenure], state: str) -> Obstacle | None:
-        out, electorate = {*drained_in(tenures), self.node}, session.electorate()
-        if not electorate.is_quorum({it.voter for it in electorate.voters if it.node not in out}):
-            return Obstacle(
-                f"{self.node} {state}: the other voters are too few for a quorum", hint="undrain them first"
-            )
-        for role, tenure in tenures.items():
-            is_stopping = tenure.holder != self.node and self.node in self._blocks.working_nodes(role)
-            if is_stopping and self.node in drained_in(tenures):
-                return Obstacle(f"{role} is leaving {self.node}", hint="wait longer with --timeout")
-        return None
-
 
 class _Standbys:
-    obstacle, reporting = "has no other standby", ()
+    obstacle = "has no other standby"
+    reporting = ()
 
     def __init__(self, nodes: list[str]) -> None:
         self.nodes = nodes

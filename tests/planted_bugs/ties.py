@@ -1,7 +1,7 @@
 """A bug for each step of `polity_cli/units/term.py`, and for each way in which a work lock could be freed."""
 
 from polity_cli.client import session
-from polity_cli.maintenance import drain, pause
+from polity_cli.maintenance import evacuation, pause
 from polity_cli.run import work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.work_lock import WorkLock
@@ -127,8 +127,8 @@ def a_recall_frees_a_work_lock(patch):
 
 @bug(_finds("G3", Incident(6.0, "n0", Act.DRAIN)))
 def a_drain_ignores_the_work_lock(patch):
-    patch.setattr(drain, "strays", lambda *_: iter(()))
-    patch.setattr(drain, "node_with_work", lambda *_: None)
+    patch.setattr(evacuation, "strays", lambda *_: iter(()))
+    patch.setattr(evacuation, "node_with_work", lambda *_: None)
 
 
 @bug(_finds("G3", Incident(6.0, "n0", Act.PAUSE)))

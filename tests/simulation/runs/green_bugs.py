@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from polity_cli.maintenance import arrival, drain
+from polity_cli.maintenance import arrival, rollback
 from polity_cli.reports import board
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run import lifecycle
@@ -40,7 +40,7 @@ BUGS = {
     "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), lifecycle, "future_slot", _nothing),
     "a service that is up stays up": ("V2", _TO_BROKEN, arrival, "STEADY_S", 0),
     "a command that runs is up": ("V2", _TO_BROKEN._replace(has_health=True), Holder, "has_come_up", True),
-    "a failed drain keeps its mark": ("V3", _TO_BROKEN, drain, "_remove_mark", _nothing),
+    "a failed drain keeps its mark": ("V3", _TO_BROKEN, rollback, "remove_mark", _nothing),
     "a failed start is never cleared": ("V4", _on("n1", Fault.FAILED), board.Board, "_clear", lambda *_: {}),
 }
 """The promise that breaks, the script, and the owner, name and new value of an attribute."""

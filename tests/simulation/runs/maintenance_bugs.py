@@ -15,8 +15,11 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
-from polity_cli.maintenance import drain, pause
-from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance import admission, departures, evacuation, objections, pause
+from polity_cli.maintenance.admission import Admission
+from polity_cli.maintenance.departures import Departures
+from polity_cli.maintenance.evacuation import Evacuation
+from polity_cli.maintenance.objections import Objections
 from polity_cli.maintenance.patience import soon
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.standbys import Standbys
@@ -104,31 +107,33 @@ _STEPS_BACK_LATE = script_of(
 
 @bug("D2", script_of(*(drain_of(it, 1.0, stalls=_LATE) for it in ("n0", "n1"))), Bug.MARK_COMES_LAST)
 def _mark_comes_last(patch: Patch) -> None:
-    shipped = Drain._lack
+    shipped = Objections._needed_for_quorum
     patch.setattr(
-        Drain,
-        "_lack",
+        Objections,
+        "_needed_for_quorum",
         lambda self, session, tenures, state: (
-            None if self.node in drained_in(tenures) else shipped(self, session, tenures, state)
+            None if self._node in drained_in(tenures) else shipped(self, session, tenures, state)
         ),
     )
 
 
 @bug("D2", script_of(drain_of("n0", 1.0), drain_of("n1", 3.0)), Bug.DRAINED_VOTER_COUNTS)
 def _drained_voter_counts(patch: Patch) -> None:
-    shipped = Drain._lack
-    patch.setattr(Drain, "_lack", lambda self, session, _, state: shipped(self, session, {}, state))
+    shipped = Objections._needed_for_quorum
+    patch.setattr(
+        Objections, "_needed_for_quorum", lambda self, session, _, state: shipped(self, session, {}, state)
+    )
 
 
 @bug("D2", script_of(Incident(1.0, "n2", Kind.CRASH), drain_of("n0", 2.0)), Bug.SILENT_VOTER_COUNTS)
 def _silent_voter_counts(patch: Patch) -> None:
-    shipped = drain.voter_list
+    shipped = objections.voter_list
 
     def all_answer(session: Session, *, deadline: Deadline):
         found = shipped(session, deadline=deadline)
         return found._replace(voters=tuple(it._replace(answers=True) for it in found.voters))
 
-    patch.setattr(drain, "voter_list", all_answer)
+    patch.setattr(objections, "voter_list", all_answer)
 
 
 @bug(
@@ -141,24 +146,26 @@ def _silent_voter_counts(patch: Patch) -> None:
     Bug.ROLL_CALL_COMES_FIRST,
 )
 def _roll_call_comes_first(patch: Patch) -> None:
-    shipped = Drain._lack
+    shipped = Objections._needed_for_quorum
 
-    def lack(self: Drain, session: Session, _, state: str):
-        found, roll_call = drain.voter_list(session, deadline=soon()), drain.voter_list
+    def lack(self: Objections, session: Session, _, state: str):
+        found, roll_call = objections.voter_list(session, deadline=soon()), objections.voter_list
         tenures = session.holders(deadline=soon())
-        drain.voter_list = lambda *_, **__: found  # `shipped` then never sleeps, so no other drain sees this
+        objections.voter_list = lambda *_, **__: (
+            found
+        )  # `shipped` never sleeps now, so no other drain sees it
         try:
             return shipped(self, session, tenures, state)
         finally:
-            drain.voter_list = roll_call
+            objections.voter_list = roll_call
 
-    patch.setattr(Drain, "_lack", lack)
+    patch.setattr(Objections, "_needed_for_quorum", lack)
 
 
 @bug("D2", _STEPS_BACK_LATE, Bug.UNGUARDED_STEP_BACK)
 def _unguarded_step_back(patch: Patch) -> None:
-    shipped = drain._remove_mark
-    patch.setattr(drain, "_remove_mark", lambda session, node, why, *_, **__: shipped(session, node, why))
+    shipped = admission.remove_mark
+    patch.setattr(admission, "remove_mark", lambda session, node, why, *_, **__: shipped(session, node, why))
 
 
 @bug("D2", _STEPS_BACK_LATE, Bug.NO_NEW_TERM)
@@ -179,14 +186,15 @@ def _no_new_term(patch: Patch) -> None:
     Bug.ROLES_BEFORE_MARK,
 )
 def _roles_before_mark(patch: Patch) -> None:
-    shipped, early = Drain._mark, {}
+    shipped, early = Admission.take_mark, {}
 
-    def mark(self: Drain, session: Session):
+    def mark(self: Admission, session: Session):
         early.update(session.holders(deadline=soon()))
         return shipped(self, session)
 
-    patch.setattr(Drain, "_mark", mark)
-    patch.setattr(drain, "roles_in", lambda _: roles_in(early))
+    patch.setattr(Admission, "take_mark", mark)
+    for module in (evacuation, departures):
+        patch.setattr(module, "roles_in", lambda _: roles_in(early))
 
 
 @bug("D1", _WINS_LATE, Bug.RUN_READS_FIRST)
@@ -221,12 +229,12 @@ def _run_reads_ledger(patch: Patch) -> None:
 
 @bug("D1", script_of(_SLOW_TO_STOP, drain_of("n0", 3.0, force=True)))
 def a_drain_does_not_wait_for_the_command(patch: Patch) -> None:
-    patch.setattr(drain, "wait_for_runs", lambda *_, **__: Wait())
+    patch.setattr(departures, "wait_for_runs", lambda *_, **__: Wait())
 
 
 @bug("D1", script_of(_SLOW_TO_STOP, Incident(3.0, "n1", Kind.RECALL), drain_of("n0", 3.5)))
 def a_drain_overlooks_a_command_without_a_role(patch: Patch) -> None:
-    patch.setattr(Drain, "_note_stopping", lambda *_: None)
+    patch.setattr(Departures, "_note_stopping", lambda *_: None)
 
 
 @bug(
@@ -283,8 +291,8 @@ def _exempt_before_win(patch: Patch) -> None:
     Bug.ONE_LOOK,
 )
 def _one_look(patch: Patch) -> None:
-    shipped = Drain._empty
-    patch.setattr(Drain, "_empty", lambda self, session: shipped(self, session, has_looked=True))
+    shipped = Evacuation.step
+    patch.setattr(Evacuation, "step", lambda self, session: shipped(self, session, is_second_look=True))
 
 
 @bug("D3", script_of(job("n0", 1.0, 10.0), drain_of("n0", 3.0)))

@@ -1,6 +1,6 @@
 """Searches the moments at which a drain could take away the standby that a service needs just then.
 
-With five voters the quorum can spare two nodes, so only the rule of `Drain._relief` holds such a drain back.
+With five voters the quorum can spare two nodes, so only `_needed_as_standby` holds such a drain back.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ import pytest
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.maintenance import standbys
-from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance.admission import Admission
+from polity_cli.maintenance.objections import Objections
 from polity_cli.transport.port import Node
 from tests.simulation.runs.maintenance import simulate
 from tests.simulation.runs.maintenance_bugs import drain_of
@@ -56,14 +57,14 @@ SEARCHES = {
 @pytest.mark.parametrize("name", SEARCHES)
 def test_the_last_standby_is_not_drained_while_the_service_needs_it(name: str, monkeypatch) -> None:
     assert not any(map(loses_the_service, SEARCHES[name]))
-    shipped = Drain._relief
+    shipped = Objections._needed_as_standby
 
     def only_beside_drained_holders(self, session, tenures):
         obstacle = shipped(self, session, tenures)
         is_alive = all(it.status == "alive" for it in session.members())
         return obstacle if obstacle and "is leaving" in obstacle.text and is_alive else None
 
-    monkeypatch.setattr(Drain, "_relief", only_beside_drained_holders)
+    monkeypatch.setattr(Objections, "_needed_as_standby", only_beside_drained_holders)
     assert any(map(loses_the_service, SEARCHES[name]))
 
 
@@ -85,10 +86,13 @@ def crossed_drains_succeed(delay_s: float) -> bool:
 
 def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     assert all(map(crossed_drains_succeed, (0.0, 0.5, 1.5)))
-    shipped = Drain._relief
-    monkeypatch.setattr(
-        Drain, "_relief", lambda self, *rest: None if self._new_term else shipped(self, *rest)
-    )
+    shipped = Admission._step_back_if_needed
+
+    def without_a_second_look_at_standbys(self, *rest):
+        self._objections._needed_as_standby = lambda *_: None
+        return shipped(self, *rest)
+
+    monkeypatch.setattr(Admission, "_step_back_if_needed", without_a_second_look_at_standbys)
     assert not crossed_drains_succeed(0.0)
 
 

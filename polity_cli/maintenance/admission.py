@@ -1,0 +1,83 @@
+"""The first job of a drain: it marks the node as drained, unless there is an objection (`objections.py`).
+
+Two drains may each find no objection, and then both take their marks. So a drain looks for objections again
+once it has its mark, and *steps back* if it finds one: it removes the mark, and tries again later.
+"""
+
+from collections.abc import Mapping
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import drained_in, mark_of
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.maintenance.objections import NOT_DRAINED, Objections
+from polity_cli.maintenance.patience import Obstacle, decided, soon
+from polity_cli.maintenance.pin_checks import check_no_pin_on
+from polity_cli.maintenance.rollback import remove_mark
+
+
+class Admission:
+    """Takes the mark of `node`. Without a `reason` of its own, it keeps that of an earlier drain."""
+
+    def __init__(self, node: str, reason: str, objections: Objections, *, force: bool) -> None:
+        self.reason = reason
+        self.own_term = 0
+        """The term of the mark, unless somebody has drained the node again."""
+        self._node = node
+        self._mark = mark_of(node)
+        self._objections = objections
+        self._force = force
+        self._won_term = 0
+        """The term in which this drain has marked a node that had no mark."""
+        self._refusal: Obstacle | None = None
+        """Why this drain gives that mark up."""
+
+    @property
+    def is_repeated(self) -> bool:
+        """Whether an earlier drain had marked the node already."""
+        return self.own_term != self._won_term
+
+    def take_mark(self, session: Session) -> Obstacle | None:
+        """Take the mark in a term of this drain, so that no other drain of the node takes the mark back."""
+        tenures = session.holders(deadline=soon())
+        earlier = drained_in(tenures).get(self._node)
+        if earlier is None:
+            check_no_pin_on(session, self._node, tenures, NOT_DRAINED, soon())
+            if not self._force and (obstacle := self._objections.to_marking(session, tenures)):
+                return obstacle
+        elif earlier.term == self._won_term:
+            return self._step_back_if_needed(session, tenures)
+        elif not self.reason:
+            log = session.tenures(self._mark, current=earlier, limit=1, deadline=soon())
+            self.reason = log[0].reason if log else ""
+        return self._elect(session)
+
+    def _elect(self, session: Session) -> Obstacle | None:
+        outcome = session.elect(self._mark, as_node=self._node, reason=self.reason, deadline=soon())
+        tenure = decided(session, Purpose.ELECT, self._mark, outcome)
+        if outcome.verdict is not Verdict.WON:
+            return self._start_own_term(session, tenure)
+        self._won_term = tenure.term
+        self.own_term = tenure.term
+        self._refusal = None
+        return self._step_back_if_needed(session, session.holders(deadline=soon()))
+
+    def _start_own_term(self, session: Session, earlier: Tenure) -> Obstacle | None:
+        outcome = session.transfer(
+            self._mark, self._node, term=earlier.term, anew=True, reason=self.reason, deadline=soon()
+        )
+        self.own_term = decided(session, Purpose.TRANSFER, self._mark, outcome).term
+        if outcome.verdict is not Verdict.TRANSFERRED:
+            return Obstacle(f"somebody else is draining or undraining {self._node}")
+        return None
+
+    def _step_back_if_needed(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Remove the new mark if there is an objection, and return that.
+
+        A step back whose outcome is unknown must be completed, or it could remove the mark later.
+        """
+        if not self._force and self._refusal is None:
+            self._refusal = self._objections.to_marking(session, tenures)
+        if self._refusal is not None:
+            remove_mark(session, self._node, "another node was drained at the same time", self._won_term)
+        return self._refusal

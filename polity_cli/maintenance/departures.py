@@ -1,0 +1,134 @@
+"""Waits until the commands of a drained node have ended. A command outlasts the term of its role."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import has_local_queues, queue_of
+from polity_cli.consensus.drain_marks import roles_in
+from polity_cli.consensus.places import is_place
+from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.work_locks import is_lock
+from polity_cli.errors import NoQuorum, StillWorking
+from polity_cli.maintenance.moved_services import MovedServices, way_back
+from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.run.handover import wait_for_runs
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+
+class Departure(NamedTuple):
+    """A role that has left the node after `term`. With `start_by`, a standby is expected to start it."""
+
+    term: int
+    start_by: Deadline | None = None
+
+
+class Departures:
+    """The commands of `node`, each known by its role and term. `under_way` has those that are awaited now."""
+
+    def __init__(self, node: str, services: MovedServices) -> None:
+        self.under_way: dict[str, Departure] = {}
+        self._node = node
+        self._services = services
+        self._seen: set[tuple[str, int]] = set()
+        """The commands that the node may have had."""
+        self._ended: set[tuple[str, int]] = set()
+        self._asked: set[tuple[str, int]] = set()
+        """The roles and terms whose leases are known although a list was cut short."""
+
+    def note_held(self, held: Mapping[str, Tenure]) -> None:
+        self._seen |= {(role, tenure.term) for role, tenure in held.items()}
+
+    def await_all(self, session: Session) -> Obstacle | None:
+        """Return an obstacle while a departure is under way."""
+        for role, departure in list(self.under_way.items()):
+            if obstacle := self._await(session, role, departure):
+                return obstacle
+            del self.under_way[role]
+        return None
+
+    def find_straggler(
+        self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
+    ) -> Obstacle | None:
+        """Begin to wait for a command that has lost its role, and is not known to have ended."""
+        self._note_stopping(session, tenures)
+        stragglers = [command for command in self._seen - self._ended if command != kept]
+        if not stragglers:
+            return None
+        role, term = min(stragglers)
+        self.under_way[role] = Departure(term)
+        return self._leaving(role)
+
+    def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        """Find commands that lost their roles before this drain looked, as by an earlier drain."""
+        listed = None
+        with suppress(NoQuorum):  # voters of earlier versions list no leases
+            answers = session.list_leases(deadline=Deadline(ANSWER_S))
+            listed = [lease for leases in answers for lease in leases]
+        named = [lease for lease in listed or () if lease.role != ELECTORATE]
+        for lease in named:
+            if lease.node == self._node and not (is_place(lease.role) or is_lock(lease.role)):
+                self._seen.add((lease.role, lease.term))
+        # A list that does not fit into a message loses the shortest leases, and those are the ones sought.
+        if named != listed:
+            self._asked |= {(lease.role, lease.term) for lease in named}
+            self._ask_role_by_role(session, tenures)
+
+    def _ask_role_by_role(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        for role, tenure in roles_in(tenures).items():
+            if tenure.released or tenure.term <= 1 or (role, tenure.term) in self._asked:
+                continue
+            for lease in session.leases(role, deadline=soon()):
+                if lease.node == self._node and lease.left_s:
+                    self._seen.add((role, lease.term))
+            self._asked.add((role, tenure.term))
+
+    def _await(self, session: Session, role: str, departure: Departure) -> Obstacle | None:
+        """Return an obstacle until the command has ended, and an expected successor has started."""
+        is_start_expected = departure.start_by is not None and departure.start_by.left_s() > 0
+        if is_start_expected and _seems_in_hand_over(session, role, departure.term):
+            return self._leaving(role)
+        tenure = session.tenure_of(role, deadline=soon())
+        if tenure.term == departure.term:
+            return None  # the recall has not taken effect, but it still may
+        if departure.start_by is None or tenure.is_paused:
+            wait = wait_for_runs(session, role, tenure, ended_up_to=0, deadline=soon())
+            if wait.left_s and wait.term <= departure.term:
+                return self._leaving(role)
+        elif not _has_successor_started(session, role, departure.term):
+            if is_start_expected:
+                return self._leaving(role)
+            self._give_up_on(role)
+            return None
+        self._ended.add((role, departure.term))
+        return None
+
+    def _give_up_on(self, role: str) -> None:
+        """Have the drain rolled back for a service. For any other role, raise StillWorking."""
+        if role not in self._services.arrivals:
+            raise StillWorking(
+                f"{role} was stopped on {self._node}, and no standby has started it",
+                hint=f"see `polity status`. {way_back(self._node)}",
+            )
+        self._services.fail(role, f"no standby has started {role}")
+
+    def _leaving(self, role: str) -> Obstacle:
+        return Obstacle(f"{role} is leaving {self._node}", hint="wait longer with --timeout")
+
+
+def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:
+    """Return whether this node's voter shows the end of `term`, but no later lease yet.
+
+    That saves queries to a quorum, each of which would widen the gap if the voters are hooks.
+    """
+    if not has_local_queues(session, soon()):
+        return False
+    hint = queue_of(session, role, deadline=soon())
+    return hint is not None and hint.lease_term <= term < hint.tenure.term and not hint.tenure.is_paused
+
+
+def _has_successor_started(session: Session, role: str, term: int) -> bool:
+    """Return whether a later term has a lease. A run takes that only after the earlier command has ended."""
+    return max(lease.term for lease in session.leases(role, deadline=soon())) > term

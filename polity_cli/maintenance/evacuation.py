@@ -1,0 +1,203 @@
+"""The second job of a drain: it takes the roles from the marked node, one at a time.
+
+The next role moves when the last one's command has ended (`departures.py`), and its service is up elsewhere
+(`moved_services.py`). A move is a recall and no transfer, so that the queue passes over a standby that has
+just failed.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from polity_cli.client.reports import services_in_use
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import drained_in, roles_in
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind, RoleUse, uses_in
+from polity_cli.consensus.work_locks import is_lock, lock_of
+from polity_cli.errors import StillWorking
+from polity_cli.maintenance.arrival import Arrival
+from polity_cli.maintenance.departures import Departure, Departures
+from polity_cli.maintenance.moved_services import MovedServices
+from polity_cli.maintenance.objections import MUST_STAY_UP, Objections
+from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
+from polity_cli.maintenance.pin_checks import check_no_pin_on
+from polity_cli.maintenance.standbys import Standbys
+from polity_cli.run import reasons
+from polity_cli.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
+from polity_cli.run.work_lock import node_with_work, strays
+from polity_cli.system.clock import Deadline
+
+
+class Orders(NamedTuple):
+    """What a user has asked of a drain. `kept` is a role and a term to leave alone."""
+
+    node: str
+    reason: str
+    force: bool
+    kept: tuple[str, int] | None
+
+
+class Evacuation:
+    """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
+
+    def __init__(
+        self, orders: Orders, objections: Objections, services: MovedServices, lapses: Lapses
+    ) -> None:
+        self.moved: list[str] = []
+        self._orders = orders
+        self._node = orders.node
+        self._objections = objections
+        self._services = services
+        self._lapses = lapses
+        self._departures = Departures(orders.node, services)
+        self._standbys: dict[str, Standbys] = {}
+
+    def step(self, session: Session, *, is_second_look: bool = False) -> Obstacle | None:
+        """Look at the node, and move one role. Returns None if the node is empty, or a service has failed.
+
+        The node is empty when two looks in a row find the mark and no work. A look takes time, and work that
+        ends during the first may have left a nested run (`run/nesting.py`).
+        """
+        obstacle = self._departures.await_all(session)
+        if obstacle or self._services.failure:
+            return obstacle
+        tenures = session.holders(deadline=soon())
+        held = self._note_held(session, tenures)
+        if not held and (obstacle := self._blocked(session, tenures)):
+            return obstacle
+        if not is_second_look:
+            obstacle = self._services.await_arrivals(session, is_last=not held)
+            if obstacle or self._services.failure:
+                return obstacle
+        if held:
+            return self._move_one(session, held, tenures)
+        if obstacle := self._departures.find_straggler(session, tenures, self._orders.kept):
+            return obstacle
+        if not is_second_look:
+            return self.step(session, is_second_look=True)
+        return self._objections.to_switching_off(session, tenures)
+
+    def _note_held(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+        """Return the roles that must still leave the node. Raises PolityError if they cannot."""
+        if self._node not in drained_in(tenures):
+            raise StillWorking(f"{self._node} was undrained meanwhile", hint="`polity status` shows its work")
+        check_no_pin_on(session, self._node, tenures, MUST_STAY_UP, soon())
+        held = {
+            role: tenure
+            for role, tenure in roles_in(tenures).items()
+            if tenure.holder == self._node and (role, tenure.term) != self._orders.kept
+        }
+        self._departures.note_held(held)
+        for role in held:  # the recall has not taken effect, or the role was forced back
+            self._services.arrivals.pop(role, None)
+        if not self._orders.force:
+            self._services.adopt_failures(session, tenures, self._orders.kept)
+        return held
+
+    def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Return an obstacle if the work of a tie may still be on the node. Not even --force overrides it."""
+        seats = {lock_of(role): role for role in roles_in(tenures)}
+        kept_lock = lock_of(self._orders.kept[0]) if self._orders.kept else None
+        for name, lock in tenures.items():
+            if not is_lock(name) or name == kept_lock:
+                continue
+            may_be_here = lock.holder == self._node or not lock.released
+            if may_be_here and node_with_work(session, name, lock, soon()) == self._node:
+                return blocked(seats.get(name, name), self._node)
+        tied = [seat for name, seat in seats.items() if name in tenures]
+        for seat, node in strays(session, tied, soon()):
+            if node == self._node:
+                return blocked(seat, node)
+        return None
+
+    def _move_one(
+        self, session: Session, held: Mapping[str, Tenure], tenures: Mapping[str, Tenure]
+    ) -> Obstacle | None:
+        """Move the first role that may move. If there is none, return what they all wait for."""
+        uses = uses_in(tenures)
+        jobs_by_service = self._services_in_use(session, held, uses)
+        waits = []
+        elected = []
+        for role, tenure in held.items():
+            base, _ = split_seat(role)
+            use = uses.get(role) or uses.get(base)
+            kind = use.kind if use else None
+            if not (
+                self._orders.force or kind is Kind.SERVICE or is_held_by_run(session, role, tenure, soon())
+            ):
+                if _has_command(session, role, tenure):
+                    waits.append(f"{role} still runs")
+                else:
+                    elected.append(role)
+            elif base in jobs_by_service:
+                waits.append(f"{role} is needed by the job {jobs_by_service[base]}")
+            elif why := self._move(session, role, tenure, kind, drained_in(tenures)):
+                waits.append(f"{role} {why}")
+            else:
+                return Obstacle(f"{role} is leaving {self._node}")
+        if not waits:
+            return self._refuse_elected(session, elected)
+        return Obstacle(
+            f"{self._node} is drained, but {'; '.join(waits)}",
+            hint="wait longer with --timeout, or start a standby. --force stops what still runs",
+        )
+
+    def _services_in_use(
+        self, session: Session, held: Collection[str], uses: Mapping[str, RoleUse]
+    ) -> dict[str, str]:
+        has_job = any(role in uses and uses[role].kind is Kind.JOB for role in held)
+        return services_in_use(session, self._node, held) if has_job and not self._orders.force else {}
+
+    def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
+        """Raise StillWorking for roles that no run holds, but only once the moved services are safe."""
+        obstacle = self._services.await_arrivals(session, is_last=True)
+        if obstacle or self._services.failure:
+            return obstacle
+        raise StillWorking(
+            f"{self._node} is drained, but holds {', '.join(elected)} without a run",
+            hint="give each role to another node with `polity transfer`, or empty them with --force",
+        )
+
+    def _move(
+        self, session: Session, role: str, tenure: Tenure, kind: Kind | None, drained: Collection[str]
+    ) -> str:
+        """Take one role from the node. Returns why not, as the end of a sentence about the role; or ""."""
+        if self._lapses.has_lapsed(session, role, tenure, soon()):
+            return self._recall(session, role, tenure, reasons.lease_over(self._node))
+        reason = reasons.drained(self._orders.reason)
+        if self._orders.force:
+            return self._recall(session, role, tenure, reason)
+        if tenure.slot != tenure.after_slot:
+            return f"still runs for the slot {tenure.slot}"
+        if kind is Kind.JOB:
+            return "still runs"
+        standbys = self._standbys.setdefault(role, Standbys(role))
+        if not standbys.is_one_ready(session, drained):
+            return standbys.obstacle
+        del self._standbys[role]
+        if kind is Kind.SERVICE:
+            self._services.arrivals[role] = Arrival(role, tenure.term, standbys.nodes, standbys.reporting)
+        left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
+        return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
+
+    def _recall(
+        self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
+    ) -> str:
+        outcome = session.recall(role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=soon())
+        if outcome.verdict is Verdict.GUARD:  # something else has ended the term, so no start is owed
+            self._departures.under_way[role] = Departure(tenure.term)
+        elif outcome.verdict is not Verdict.NO_QUORUM:
+            self._departures.under_way[role] = Departure(tenure.term, start_by)
+        decided(session, Purpose.RECALL, role, outcome)
+        if outcome.verdict is not Verdict.RECALLED:
+            return "is changing hands"
+        self.moved.append(role)
+        return ""
+
+
+def _has_command(session: Session, role: str, tenure: Tenure) -> bool:
+    """Return whether a command runs in a tenure that is no run's: with --keep, or by an earlier version."""
+    return wait_for_runs(session, role, tenure.emptied(b""), ended_up_to=0, deadline=soon()).left_s > 0

@@ -1,0 +1,142 @@
+"""Follows the services that have left a drained node, until each has stayed up elsewhere (`arrival.py`).
+
+A drain answers for the services that it has moved, for those of an earlier drain that it repeats, and for
+those that fail on the node meanwhile.
+"""
+
+from collections.abc import Mapping, Sequence
+from itertools import pairwise, takewhile
+from typing import NamedTuple
+
+from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import TENURES, Session
+from polity_cli.client.waiters import queue_of, waiting_nodes
+from polity_cli.consensus.drain_marks import drained_in, mark_of
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.maintenance.arrival import Arrival
+from polity_cli.maintenance.objections import MUST_STAY_UP
+from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.spread import services_in
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+_SETTLED_S = 300
+"""A start that fails its health checks ends sooner, so a longer term was no failed start."""
+
+
+class Failure(NamedTuple):
+    """Why a drain gives up. If the service `was_settled` elsewhere, repairs on the node may have begun."""
+
+    text: str
+    arrival: Arrival
+    was_settled: bool
+
+
+def way_back(node: str) -> str:
+    """Return the hint for a drain that stays in force although a service is not up."""
+    return f"If the maintenance of {node} can wait, `polity undrain {shell_word(node)}` lets the role return"
+
+
+class MovedServices:
+    """The services that have left `node`. `failure` is set once one of them will not come up."""
+
+    def __init__(self, node: str) -> None:
+        self.arrivals: dict[str, Arrival] = {}
+        self.failure: Failure | None = None
+        self._node = node
+        self._serving: dict[str, int] = {}
+        """The term of each service that the node held at the previous look."""
+        self._settled: set[str] = set()
+        """The services of an earlier drain that may have said yes."""
+
+    @property
+    def doubts(self) -> list[str]:
+        return [arrival.doubt for arrival in self.arrivals.values() if arrival.doubt]
+
+    def fail(self, seat: str, text: str) -> None:
+        self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
+
+    def await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
+        """Return an obstacle until each service is up; if this wait `is_last`, until each has stayed up."""
+        for seat, arrival in self.arrivals.items():
+            if arrival.is_steady and not is_last:
+                continue
+            obstacle = arrival.look(session)
+            if obstacle is None:
+                continue
+            if arrival.failure:
+                self.fail(seat, f"{seat} has not come up elsewhere: {arrival.failure}")
+                return None
+            if is_last or not arrival.is_up:
+                text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"
+                return Obstacle(text, f"{obstacle.hint}. {way_back(self._node)}")
+        return None
+
+    def adopt_earlier_moves(self, session: Session) -> None:
+        """Follow the services of an earlier drain, which may have ended before they were up."""
+        tenures = session.holders(deadline=soon())
+        marks = session.tenures(mark_of(self._node), deadline=soon())
+        drained_at = min((mark.at for mark in takewhile(lambda mark: mark.holder, marks)), default=0)
+        for seat, tenure in services_in(tenures).items():
+            if tenure.holder == self._node:
+                continue
+            log = session.tenures(seat, current=tenure, deadline=soon())
+            if since_move := self._terms_since_move(tenure, log, drained_at):
+                self._adopt(session, seat, since_move, tenures)
+
+    def _terms_since_move(
+        self, tenure: Tenure, log: list[HistoryEntry], drained_at: int
+    ) -> list[HistoryEntry]:
+        """Return the log since the service has left the node, or nothing if no drain answers for that."""
+        ends = [end for end, run in pairwise(log) if run.holder == self._node]
+        if not ends:
+            is_out_of_sight = len(log) == TENURES and log[-1].at >= drained_at
+            return log if is_out_of_sight else []
+        end = ends[0]
+        # The move may be of a drain long ago, but the log's times may be of a wrong clock.
+        is_moved = ending_of(end.reason).cause is Cause.DRAINED
+        is_owed = is_moved and (tenure.exit_code != 0 or log[0].at >= drained_at)
+        if is_owed or (end.at >= drained_at and _has_failed(end)):
+            return [entry for entry in log if entry.term >= end.term]
+        return []
+
+    def adopt_failures(
+        self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
+    ) -> None:
+        """Follow the services that have failed on the node, because its mark keeps them from returning."""
+        for seat, term in self._serving.items():
+            tenure = tenures.get(seat, VACANT)
+            if tenure.term <= term or tenure.holder == self._node or seat in self.arrivals:
+                continue
+            log = session.tenures(seat, current=tenure, deadline=soon())
+            since_end = [entry for entry in log if entry.term > term]
+            if since_end and _has_failed(since_end[-1]):
+                self._adopt(session, seat, since_end, tenures)
+                self._settled.discard(seat)
+        self._serving = {
+            seat: tenure.term
+            for seat, tenure in services_in(tenures).items()
+            if tenure.holder == self._node and (seat, tenure.term) != kept
+        }
+
+    def _adopt(
+        self, session: Session, seat: str, log: Sequence[HistoryEntry], tenures: Mapping[str, Tenure]
+    ) -> None:
+        """Follow a service that this drain has not moved. `log` has the terms since it has left the node."""
+        role, _ = split_seat(seat)
+        queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
+        candidates = set(waiting_nodes(queue.places if queue else (), session.members()))
+        candidates |= {entry.holder for entry in log if entry.holder}
+        self.arrivals[seat] = Arrival(seat, log[-1].term, candidates - drained_in(tenures).keys())
+        if len(log) < 2 or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
+            self._settled.add(seat)
+
+
+def _has_failed(end: HistoryEntry) -> bool:
+    """Return whether a run has given its role back although nobody had asked it to stop."""
+    ending = ending_of(end.reason)
+    is_by_run = ending.cause not in (Cause.LEASE_OVER, Cause.HOLDER_GONE)
+    return end.holder is None and is_by_run and ending.is_unplanned

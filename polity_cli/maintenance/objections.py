@@ -1,0 +1,185 @@
+"""The reasons why the cluster cannot spare a node just now: the quorum needs it, or a service does.
+
+A drained voter counts as gone even while it answers, because it may be about to reboot.
+"""
+
+from collections.abc import Collection, Mapping
+
+from polity_cli.client.reports import read_reports
+from polity_cli.client.seats import seat_name
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import queue_of
+from polity_cli.consensus.drain_marks import drained_in
+from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.uses import Kind, uses_in
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import StillWorking
+from polity_cli.maintenance.arrival import REJOIN_S
+from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.membership.voters import VoterStatus, voter_list
+from polity_cli.run.takeover import Lapses
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
+
+# How far a drain has come, as its messages say after the node's name.
+NOT_DRAINED = "is not drained"
+MUST_STAY_UP = "is drained, but must stay up"
+
+
+def check_dispensable(session: Session, node: str, state: str, more_hint: str = "") -> None:
+    """Raise StillWorking if the other voters are no quorum even when all of them answer."""
+    electorate = session.electorate()
+    others = {voter.voter for voter in electorate.voters if voter.node != node}
+    if not (electorate.is_joint or electorate.is_quorum(others)):
+        raise StillWorking(
+            f"{node} {state}: no quorum is possible without it",
+            hint=f"add voters first, so that the others are a quorum without this node{more_hint}",
+        )
+
+
+class Objections:
+    """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
+
+    def __init__(self, node: str, lapses: Lapses) -> None:
+        self._node = node
+        self._lapses = lapses
+        self._stood_by: dict[str, Deadline] = {}
+        """For how long the node still counts as a standby of each service."""
+        self._was_counted_on = False
+        """Whether this drain has waited for a service that needed a standby."""
+
+    def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Return why the node must not be marked as drained now."""
+        return (
+            self._needed_for_quorum(session, tenures, NOT_DRAINED)
+            or self._needed_as_standby(session, tenures)
+            or self._service_not_up_elsewhere(session, tenures)
+        )
+
+    def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Return why the node must stay up although it runs nothing. Raises StillWorking if that is final."""
+        check_dispensable(session, self._node, MUST_STAY_UP)
+        return self._needed_for_quorum(session, tenures, MUST_STAY_UP)
+
+    def _needed_for_quorum(
+        self, session: Session, tenures: Mapping[str, Tenure], state: str
+    ) -> Obstacle | None:
+        """Object if the voters that answer and are not drained are no quorum.
+
+        The marks in `tenures` must be older than this roll call.
+        """
+        drained = drained_in(tenures)
+        roll_call = voter_list(session, deadline=soon())
+        enrolled = [voter for voter in roll_call.voters if voter.enrolled]
+        if all(voter.node != self._node for voter in enrolled):
+            return None
+        others = [voter for voter in enrolled if voter.node != self._node]
+        present = [voter for voter in others if voter.counts and voter.node not in drained]
+        if roll_call.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
+            return None
+        causes = ["the other voters are too few for a quorum"]
+        causes += [_absence(voter, drained) for voter in others if voter not in present]
+        return Obstacle(
+            f"{self._node} {state}: {', '.join(causes)}",
+            hint="repair those voters first, or undrain them once their maintenance is over",
+        )
+
+    def _needed_as_standby(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Object if a service is on the move, and may be on its way to this node.
+
+        Else two drains could wait for each other, or this one could leave the service without any run.
+        """
+        alive = {member.name for member in session.members() if member.status == "alive"}
+        if self._node not in alive:
+            return None
+        drained = drained_in(tenures).keys() - {self._node}
+        for role, use in uses_in(tenures).items():
+            if use.kind is not Kind.SERVICE or tenures.get(role, VACANT).is_paused:
+                continue
+            if self._stands_by(session, role):
+                self._stood_by[role] = Deadline(REJOIN_S)
+            for number in range(1, use.seats + 1):
+                seat = seat_name(role, number)
+                if why := self._move_of(session, role, seat, tenures.get(seat, VACANT), alive, drained):
+                    self._was_counted_on = True
+                    return Obstacle(
+                        f"{self._node} {NOT_DRAINED}: it stands by for {role}, which {why}",
+                        hint=f"wait until {role} runs again; `polity status` shows what it is waiting for",
+                    )
+        return None
+
+    def _move_of(
+        self,
+        session: Session,
+        role: str,
+        seat: str,
+        tenure: Tenure,
+        alive: Collection[str],
+        drained: Collection[str],
+    ) -> str:
+        """Return how a seat is on its way to this node, as the end of a sentence about it; or ""."""
+        are_moves_expected = bool(drained) or self._was_counted_on
+        if tenure.holder == self._node:
+            is_starting = are_moves_expected and self._is_just_won(session, seat, tenure)
+            return "is about to start here" if is_starting else ""
+        if role not in self._stood_by or not self._stood_by[role].left_s():
+            return ""
+        if tenure.holder in drained or (tenure.is_leased and tenure.holder not in alive):
+            return f"is leaving {tenure.holder}"
+        return "has no holder" if are_moves_expected and tenure.is_vacant else ""
+
+    def _is_just_won(self, session: Session, seat: str, tenure: Tenure) -> bool:
+        """Return whether a run has won this tenure and has no lease yet. A mark would make it give up."""
+        if not tenure.is_leased:
+            return False
+        if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=soon())):
+            return False
+        return not self._lapses.has_lapsed(session, seat, tenure, soon())
+
+    def _stands_by(self, session: Session, role: str) -> bool:
+        queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
+        return queue is not None and any(place.node == self._node for place in queue.places)
+
+    def _service_not_up_elsewhere(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Object while a service is not up on its holder: this node may be the only one that can start it."""
+        reports = read_reports(session, fresh_s=None)
+        own_report = reports.pop(self._node, NodeReport())
+        fit_here = {work.role: work for work in own_report.work if _has_no_flaw(work)}
+        for node, report in reports.items():
+            for work in report.work:
+                if work.role not in fit_here:
+                    continue
+                if tenures.get(lock_of(work.seat), VACANT).holder == self._node:
+                    continue  # the work may still be here, for which the evacuation has the better words
+                if state := _unproven_start(node, work, fit_here[work.role], tenures):
+                    return Obstacle(
+                        f"{self._node} {NOT_DRAINED}: it stands by for {work.role}, which {state} on {node}",
+                        hint=f"wait until {work.role} is up; `polity status` shows what it is waiting for",
+                    )
+        return None
+
+
+def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
+    if voter.node in drained:
+        return f"{voter.node} is drained"
+    if voter.disk_fault:
+        return f"{voter.node} cannot write ({voter.disk_fault})"
+    return f"{voter.node} does not answer"
+
+
+def _has_no_flaw(work: WorkReport) -> bool:
+    """Return whether the work could start here once its node is well.
+
+    Unlike `why_not_take_over`, this ignores a fault of the node, which may end before the service is up.
+    """
+    return not (work.failure or work.why) and work.phase != Phase.STOPPED
+
+
+def _unproven_start(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
+    """Return why `work` on `node` may yet need the standby `here`, as a phrase about the service; or ""."""
+    if work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S):
+        return "is starting"
+    is_down = work.role in tenures and tenures[work.role].holder in (None, node)
+    may_return = here.phase != Phase.UP and (work.is_running or here.is_running)
+    return "has failed to start" if work.failure and is_down and may_return else ""

@@ -1,0 +1,50 @@
+"""The third job of a drain: if no standby brings a service up, it undrains the node for that service."""
+
+from contextlib import suppress
+from functools import partial
+from typing import NoReturn
+
+from polity_cli.client.drains import is_drained
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.errors import StillWorking
+from polity_cli.maintenance.arrival import Return
+from polity_cli.maintenance.moved_services import Failure, way_back
+from polity_cli.maintenance.patience import Patience, decided, soon
+from polity_cli.system.clock import Deadline
+
+
+def roll_back(patience: Patience, node: str, mark_term: int, failure: Failure) -> NoReturn:
+    """Undrain the node if that is safe, and wait for the service. Raises StillWorking, which tells all."""
+    patience.until(partial(_undrain_if_safe, node, mark_term, failure))
+    back = Return(failure.arrival, node)
+    with suppress(StillWorking):
+        patience.until(back.look)
+    raise StillWorking(
+        f"{node} is not drained, because {failure.text}. {back.outcome}",
+        hint="`polity status` shows what to correct on the standbys; then drain again",
+    )
+
+
+def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Session) -> None:
+    """Remove the mark, or raise StillWorking. Only the latest drain of a living node undrains it."""
+    if not failure.was_settled and session.status_of([node]).get(node) == "alive":
+        remove_mark(session, node, f"{failure.arrival.seat} has not come up elsewhere", mark_term)
+    if is_drained(session, node, soon()):
+        raise StillWorking(
+            f"{node} is drained, but {failure.text}", hint=f"see `polity status`. {way_back(node)}"
+        )
+
+
+def remove_mark(
+    session: Session, node: str, reason: str, term: int | None = None, deadline: Deadline | None = None
+) -> bool:
+    """Recall a node's mark, if given only in `term`. Returns whether that has undrained the node.
+
+    The recall is final, so that no drain whose outcome is unknown marks the node later.
+    """
+    mark = mark_of(node)
+    outcome = session.recall(mark, term=term, final=True, reason=reason, deadline=deadline or soon())
+    decided(session, Purpose.RECALL, mark, outcome)
+    return outcome.verdict is Verdict.RECALLED
