@@ -1,7 +1,8 @@
-"""A role is paused while PAUSED, which is no node, holds it.
+"""The steps of `polity pause` and `polity resume`.
 
-That tenure is no run's and uses no slot, so runs of all versions leave it alone. A pause takes seat 1 first,
-and a run that wins another seat reads seat 1 afterwards. That covers the seats that were never used.
+A role is paused while PAUSED, which is no node, holds it. That tenure is no run's and uses no slot, so runs
+of all versions leave it alone. A pause takes seat 1 first, and a run that wins another seat reads seat 1
+afterwards. That covers the seats that were never used.
 """
 
 from polity_cli.client import uses
@@ -16,13 +17,15 @@ from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenur
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking
-from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, soon
+from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
 from polity_cli.run import pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+
+_WAIT_LONGER = "wait longer with --timeout"
 
 
 class Pause:
@@ -56,7 +59,7 @@ class Pause:
             pins.check_unpinned(session, seat, soon())
 
     def _is_service(self, session: Session) -> bool:
-        """Services of earlier versions have no record, so a role with waiters counts too, as in a drain."""
+        """Return whether the role is a service, or else has waiters: earlier versions recorded no use."""
         use = uses.read(session, self.role, soon())
         if use is not None and use.kind is not Kind.LOCK:
             return use.kind is Kind.SERVICE
@@ -67,59 +70,75 @@ class Pause:
         if obstacle := self._take(session, self.role):
             return obstacle
         others = _further_seats(session, self.role, self._seats, soon())
-        return next(filter(None, (self._take(session, name) for name in others)), None)
+        return first_obstacle(self._take(session, seat) for seat in others)
 
     def _take(self, session: Session, seat: str) -> Obstacle | None:
-        """An election would cost the voters a commit for each look at a job in progress."""
-        held = session.tenure_of(seat, deadline=soon())
-        if held.is_vacant:
+        """Pause one seat. Reading first saves the voters a commit for each look at a job in progress."""
+        tenure = session.tenure_of(seat, deadline=soon())
+        if tenure.is_vacant:
             outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=soon())
-            held = decided(session, Purpose.ELECT, seat, outcome)
-        elif not held.is_paused:
-            reason = self._reason
-            has_slot = held.slot != held.after_slot
-            if is_held_by_run(session, seat, held, soon()) and (has_slot or not self._is_service(session)):
-                if self._lapses.has_lapsed(session, seat, held, soon()):
-                    reason = reason or reasons.lease_over(held.holder)
-                elif not self._force:
-                    slot = f" for the slot {held.slot}" if has_slot else ""
-                    return Obstacle(
-                        f"{seat} is not paused: {held.holder} still runs it{slot}",
-                        hint="wait longer with --timeout. --force stops the work",
-                    )
-            outcome = session.transfer(
-                seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
-            )
-            held = decided(session, Purpose.TRANSFER, seat, outcome)
-        elif held != self.paused.get(seat):
-            held = _settle(session, seat)
-        if not held.is_paused:
-            return Obstacle(f"{seat} is not paused: it is changing hands", hint="wait longer with --timeout")
-        self.paused[seat] = held
+            tenure = decided(session, Purpose.ELECT, seat, outcome)
+        elif not tenure.is_paused:
+            return self._take_from_holder(session, seat, tenure)
+        elif tenure != self.paused.get(seat):
+            tenure = _settle(session, seat)
+        return self._note_result(seat, tenure)
+
+    def _take_from_holder(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
+        """Pause a seat that a node holds, unless its work should finish first."""
+        reason = self._reason
+        has_slot = held.slot != held.after_slot
+        if is_held_by_run(session, seat, held, soon()) and (has_slot or not self._is_service(session)):
+            if self._lapses.has_lapsed(session, seat, held, soon()):
+                reason = reason or reasons.lease_over(held.holder)
+            elif not self._force:
+                slot = f" for the slot {held.slot}" if has_slot else ""
+                return Obstacle(
+                    f"{seat} is not paused: {held.holder} still runs it{slot}",
+                    hint=f"{_WAIT_LONGER}. --force stops the work",
+                )
+        outcome = session.transfer(
+            seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
+        )
+        return self._note_result(seat, decided(session, Purpose.TRANSFER, seat, outcome))
+
+    def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
+        if not tenure.is_paused:
+            return Obstacle(f"{seat} is not paused: it is changing hands", hint=_WAIT_LONGER)
+        self.paused[seat] = tenure
         return None
 
     def _await_commands(self, session: Session) -> Obstacle | None:
         for seat, tenure in self.paused.items():
-            if (wait := wait_for_runs(session, seat, tenure, ended_up_to=0, deadline=soon())).left_s:
-                where = f" on {wait.node}" if wait.node else ""
-                return Obstacle(
-                    f"{seat} is paused, but its command{where} may still run",
-                    hint="wait longer with --timeout",
-                )
-            lock = session.tenure_of(lock_of(seat), deadline=soon())
-            if pin := pins.pin_in(session, seat, lock, soon()):  # it came at the same moment
-                raise pins.refusal(seat, pin)
-            if node := node_with_work(session, lock_of(seat), lock, soon()):
-                return blocked(seat, node)
-            if stray := next(strays(session, [seat] if lock.term else [], soon()), None):
-                return blocked(*stray)
-        if any(session.tenure_of(seat, deadline=soon()) != it for seat, it in self.paused.items()):
+            if obstacle := _command_left(session, seat, tenure) or _tied_work_left(session, seat):
+                return obstacle
+        if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
             raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
         return None
 
 
+def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None:
+    wait = wait_for_runs(session, seat, pause, ended_up_to=0, deadline=soon())
+    if not wait.left_s:
+        return None
+    where = f" on {wait.node}" if wait.node else ""
+    return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=_WAIT_LONGER)
+
+
+def _tied_work_left(session: Session, seat: str) -> Obstacle | None:
+    """Return an obstacle if a member of the seat's tie may be on some node. Raises Pinned."""
+    lock = session.tenure_of(lock_of(seat), deadline=soon())
+    if pin := pins.pin_in(session, seat, lock, soon()):  # it came at the same moment
+        raise pins.refusal(seat, pin)
+    if node := node_with_work(session, lock_of(seat), lock, soon()):
+        return blocked(seat, node)
+    if not lock.term:  # the role has never been a tie's
+        return None
+    return first_obstacle(blocked(role, node) for role, node in strays(session, [seat], soon()))
+
+
 def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tuple[str, bool]:
-    """Return the role's name, and whether it was paused. Raises PolityError."""
+    """End a pause. Return the role's name, and whether it was paused. Raises PolityError."""
     role, outcome = session.who_is_meant(check_role(role), deadline=deadline)
     if answered(role, outcome, session.electorate()).is_unused:
         raise never_held(role)
@@ -141,7 +160,8 @@ def _settle(session: Session, seat: str) -> Tenure:
 
 
 def _further_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
-    """The seats after the first, up to `seats`, and all that were ever used."""
-    names = [role, *(seat_name(role, number) for number in range(2, MAX_SEATS + 1))]
-    found = read_seats(session, role, [it for it in names if len(it.encode()) <= MAX_ROLE_BYTES], deadline)
-    return [it.role for it in found.seats[1:] if it.number <= seats or not it.tenure.is_unused]
+    """Return the seats after the first, up to `seats`, and all that were ever used."""
+    names = [seat_name(role, number) for number in range(1, MAX_SEATS + 1)]
+    usable = [name for name in names if len(name.encode()) <= MAX_ROLE_BYTES]
+    _, *further = read_seats(session, role, usable, deadline).seats
+    return [seat.role for seat in further if seat.number <= seats or not seat.tenure.is_unused]

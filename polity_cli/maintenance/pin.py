@@ -15,7 +15,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking
-from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.patience import Obstacle, Patience, decided, first_obstacle, soon
 from polity_cli.run import pins
 from polity_cli.run.work_lock import is_in_use
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
@@ -57,7 +57,8 @@ class Pinning:
         return None
 
     def _pin_all(self, session: Session) -> Obstacle | None:
-        return _first([self._pin(session, seat) for seat in self._seats if seat not in self.nodes])
+        obstacles = [self._pin(session, seat) for seat in self._seats if seat not in self.nodes]
+        return first_obstacle(obstacles)
 
     def _pin(self, session: Session, seat: str) -> Obstacle | None:
         name = lock_of(seat)
@@ -105,7 +106,7 @@ class Unpinning:
     def _unpin_all(self, session: Session) -> Obstacle | None:
         obstacles = {seat: self._unpin(session, seat) for seat in self._open}
         self._open = [seat for seat, obstacle in obstacles.items() if obstacle]
-        return _first(list(obstacles.values()))
+        return first_obstacle(obstacles.values())
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
         name = lock_of(seat)
@@ -199,10 +200,3 @@ def _settled(session: Session, name: str) -> Tenure:
     with session.changing_work_locks():
         outcome = session.recall(name, term=0, final=True, deadline=soon())
     return decided(session, Purpose.RECALL, name, outcome)
-
-
-def _first(obstacles: Sequence[Obstacle | None]) -> Obstacle | None:
-    for obstacle in obstacles:
-        if obstacle is not None:
-            return obstacle
-    return None

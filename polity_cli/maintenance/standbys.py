@@ -1,4 +1,4 @@
-"""Finds out for a drain whether a run on another node would take a role over.
+"""Finds out for a drain or a rebalance whether a run on another node would take a role over.
 
 A place in the queue proves little: its run may have died, or become unfit, a minute ago. But a run passes
 `only_if` just before it renews its place. So the drain asks the first waiters to renew now (`places.ASKER`),
@@ -8,6 +8,7 @@ and watches their places. Waiters of earlier versions do not hear that, and rene
 from collections.abc import Collection
 from math import inf
 from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
@@ -22,8 +23,17 @@ _WATCHED = 3
 """Each place costs a query in each poll. A waiter that hears the question and is unfit leaves the queue."""
 _QUESTION_S = 15
 """A waiter without news reads the queue within 10 s. An older reading of a place proves no recent renewal."""
-_AGENTS_ASK_AGAIN_S, _HOOKS_ASK_AGAIN_S = 2.5, 10.0
+_AGENTS_ASK_AGAIN_S = 2.5
 """Voters show whole seconds, so a renewal shows only if the one before is two seconds old."""
+_HOOKS_ASK_AGAIN_S = 10.0
+"""Hooks bear fewer queries."""
+
+
+class _Reading(NamedTuple):
+    """When a voter was asked about a place, and when the place would lapse there at the latest."""
+
+    asked_s: float = -inf
+    lapses_s: float = inf
 
 
 class Standbys:
@@ -36,22 +46,20 @@ class Standbys:
         """What the reports of the other nodes have against them."""
         self.reporting: set[str] = set()
         self._only = only
-        self._queues = dict.fromkeys((split_seat(seat)[0], seat))
-        self._ends: dict[tuple[str, Place, bytes], tuple[float, float]] = {}
-        """For each place and voter: when it was read, and when it would lapse at the latest."""
+        role, _ = split_seat(seat)
+        self._roles = [role] if role == seat else [role, seat]
+        """A run waits for any seat of the role, or for this seat by its name."""
+        self._readings: dict[tuple[str, Place, bytes], _Reading] = {}
+        """By role, place and voter."""
         self._asked_s = -inf
 
     def is_one_ready(self, session: Session, drained: Collection[str]) -> bool:
-        """Whether a waiter has renewed its place since the last call. Raises NoQuorum, SerfError."""
-        places = []
-        for role in self._queues:
-            queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
-            places += [(role, it) for it in (queue.places if queue else ()) if it.node not in drained]
-        if self._only is not None:
-            places = [(role, place) for role, place in places if place.node == self._only]
-        self.nodes = self._fit(session, waiting_nodes((place for _, place in places), session.members()))
+        """Return whether a waiter has renewed its place since the last call. Raises NoQuorum, SerfError."""
+        places = self._read_places(session, drained)
+        alive = waiting_nodes((place for _, place in places), session.members())
+        self.nodes = self._fit_nodes(session, alive)
         watched = [(role, place) for role, place in places if place.node in self.nodes][:_WATCHED]
-        if any(self._is_renewed(session, *it) for it in watched):
+        if any(self._is_renewed(session, role, place) for role, place in watched):
             return True
         again_s = _AGENTS_ASK_AGAIN_S if session.has_agent else _HOOKS_ASK_AGAIN_S
         if watched and monotonic() >= self._asked_s + again_s:
@@ -60,33 +68,49 @@ class Standbys:
             self._asked_s = monotonic()
         return False
 
-    def _fit(self, session: Session, nodes: list[str]) -> list[str]:
-        self.unfit = {}
-        for node, report in read_reports(session, nodes, roles=self._queues, fresh_s=ANSWER_S).items():
-            if why := why_not_take_over(report, self._queues):
-                self.unfit[node] = why
-            if any(it.is_running for it in report.work):
-                self.reporting.add(node)
-        return [node for node in nodes if node not in self.unfit]
-
     @property
     def obstacle(self) -> str:
         """Why none is ready, as the end of a sentence about the role."""
         if self.nodes:
             return f"stays until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
-        causes = "; ".join(
-            f"{node} is unfit, because {why}" for node, why in [*self.unfit.items()][:_WATCHED]
-        )
-        return f"has no other standby{causes and f' ({causes})'}"
+        if not self.unfit:
+            return "has no other standby"
+        causes = [f"{node} is unfit, because {why}" for node, why in self.unfit.items()]
+        return f"has no other standby ({'; '.join(causes[:_WATCHED])})"
+
+    def _read_places(self, session: Session, drained: Collection[str]) -> list[tuple[str, Place]]:
+        """Return the places that count, each with the role in whose queue it is."""
+        places = []
+        for role in self._roles:
+            queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
+            for place in queue.places if queue else ():
+                if place.node not in drained and self._only in (None, place.node):
+                    places.append((role, place))
+        return places
+
+    def _fit_nodes(self, session: Session, nodes: list[str]) -> list[str]:
+        self.unfit = {}
+        for node, report in read_reports(session, nodes, roles=self._roles, fresh_s=ANSWER_S).items():
+            if why := why_not_take_over(report, self._roles):
+                self.unfit[node] = why
+            if any(work.is_running for work in report.work):
+                self.reporting.add(node)
+        return [node for node in nodes if node not in self.unfit]
 
     def _is_renewed(self, session: Session, role: str, place: Place) -> bool:
-        """Compare each voter with itself, because another voter may have missed an earlier renewal."""
-        asked_s, is_renewed = monotonic(), False
+        """Return whether a place lasts longer than at a recent reading.
+
+        Each voter is compared with itself, because another voter may have missed an earlier renewal.
+        """
+        asked_s = monotonic()
+        is_renewed = False
         for lease in session.place_leases(role, place, deadline=soon()):
             left_s = lease.left_s if lease.term == place.ticket else 0
-            read_s, end_s = self._ends.get((role, place, lease.voter), (-inf, inf))
-            self._ends[role, place, lease.voter] = asked_s, monotonic() + left_s
-            is_renewed |= asked_s < read_s + _QUESTION_S and asked_s + left_s - 1 > max(end_s, asked_s)
+            before = self._readings.get((role, place, lease.voter), _Reading())
+            self._readings[role, place, lease.voter] = _Reading(asked_s, monotonic() + left_s)
+            lasts_until_s = asked_s + left_s - 1  # voters round up
+            if asked_s < before.asked_s + _QUESTION_S and lasts_until_s > max(before.lapses_s, asked_s):
+                is_renewed = True
         return is_renewed
 
 

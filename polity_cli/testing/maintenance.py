@@ -16,7 +16,7 @@ from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.evacuation import Evacuation, Orders
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.objections import Objections
-from polity_cli.maintenance.patience import Obstacle
+from polity_cli.maintenance.patience import Obstacle, first_obstacle
 from polity_cli.maintenance.pause import Pause
 from polity_cli.run.takeover import Lapses
 from polity_cli.testing.blocks import Blocks
@@ -141,7 +141,7 @@ class FakePause(Pause):
         return bool(self._blocks.waiters(self.role))
 
     def _take_seats(self, session: Session) -> Obstacle | None:
-        return next(filter(None, (self._take(session, it) for it in _seats(session, self.role))), None)
+        return first_obstacle(self._take(session, seat) for seat in _seats(session, self.role))
 
     def _await_commands(self, session: Session) -> Obstacle | None:
         for seat in self.paused:
@@ -155,8 +155,8 @@ def resume(session: Session, role: str, reason: str) -> bool:
     if session.tenure_of(role).is_unused:
         raise never_held(role)
     seats = reversed(_seats(session, composed(role)))
-    outcomes = [session.recall(it, holder=PAUSED, reason=reason or "resumed") for it in seats]
-    return any(it.verdict is Verdict.RECALLED for it in outcomes)
+    outcomes = [session.recall(seat, holder=PAUSED, reason=reason or "resumed") for seat in seats]
+    return any(outcome.verdict is Verdict.RECALLED for outcome in outcomes)
 
 
 def _seats(session: Session, role: str) -> list[str]:
