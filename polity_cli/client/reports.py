@@ -72,7 +72,7 @@ def why_not_take_over(report: NodeReport, roles: Collection[str]) -> str:
     A run of an earlier version is in no report, but it needs the same disk.
     """
     causes = [why_unfit(report, work) for work in report.work if work.role in roles]
-    return report.fault or max(causes, default="")
+    return max(causes, default="") or report.fault
 
 
 def services_in_use(session: Session, node: str, held: Collection[str]) -> dict[str, str]:

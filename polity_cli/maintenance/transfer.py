@@ -5,7 +5,7 @@ from contextlib import suppress
 from polity_cli.client import uses
 from polity_cli.client.drains import check_undrained
 from polity_cli.client.explain import shell_word
-from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import unfit_by_role
@@ -69,7 +69,7 @@ def _check_standby(
     for report in read_reports(session, [to], roles={name, base}, deadline=deadline).values():
         if report.disk_fault:
             raise BadInput(f"{to} cannot write, so nothing was transferred: {report.disk_fault}", hint=fix)
-        if why := max((why_unfit(report, work) for work in report.work), default=""):
+        if why := why_not_take_over(report, {name, base}):
             return f"{role} may not start on {to}, because {why}"
     if presence is WaiterPresence.UNKNOWN:
         return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
