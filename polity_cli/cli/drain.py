@@ -46,10 +46,5 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
             "seconds": invocation.seconds(),
         }
         moved = f"; it has given up {', '.join(work.moved)}" if work.moved else ""
-        return invocation.report(
-            Answer(
-                data,
-                printable(f"{work.node} is drained{moved}"),
-                note="\n".join(f"polity: {printable(it)}" for it in work.doubts),
-            )
-        )
+        note = "\n".join(f"polity: {printable(doubt)}" for doubt in work.doubts)
+        return invocation.report(Answer(data, printable(f"{work.node} is drained{moved}"), note=note))

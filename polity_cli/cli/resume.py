@@ -1,5 +1,7 @@
 """`polity resume ROLE`."""
 
+from functools import partial
+
 import click
 
 from polity_cli.cli.answer import Answer
@@ -25,6 +27,8 @@ def resume(role: str, reason: str, options: Options) -> int:
     """
     with open_invocation("resume", options) as invocation:
         session = invocation.connect()
-        name, was = invocation.with_retries(lambda: pause.resume(session, role, reason, invocation.deadline))
-        data = {"outcome": "resumed", "role": name, "was_paused": was, "seconds": invocation.seconds()}
-        return invocation.report(Answer(data, f"{name} is resumed" if was else f"{name} was not paused"))
+        undo = partial(pause.resume, session, role, reason, invocation.deadline)
+        name, was_paused = invocation.with_retries(undo)
+        data = {"outcome": "resumed", "role": name, "was_paused": was_paused, "seconds": invocation.seconds()}
+        text = f"{name} is resumed" if was_paused else f"{name} was not paused"
+        return invocation.report(Answer(data, text))

@@ -1,6 +1,8 @@
 """`polity service list`."""
 
+from collections.abc import Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 import click
 
@@ -19,7 +21,17 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.definition import Fence
 from polity_cli.units.tie import Tie
-from polity_cli.wire.report import Origin, Phase, WorkReport
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
+
+_HEAD = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
+
+
+class _Entry(NamedTuple):
+    """A service on one node."""
+
+    node: str
+    work: WorkReport
+    why_unfit: str
 
 
 @click.command(
@@ -39,41 +51,44 @@ def list_services(options: Options) -> int:
     with open_invocation("service list", options) as invocation:
         session = invocation.connect()
         reports = read_reports(session, deadline=invocation.deadline)
-        found = [
-            (node, work, why_unfit(report, work))
-            for node, report in reports.items()
-            for work in report.work
-            if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
-        ]
-        told = {work.role for node, work, _ in found if node == session.node}
-        found += [(session.node, work, "") for work in _own_ties() if work.role not in told]
-        found.sort(key=lambda it: (it[1].role, it[0]))
-        silent = sorted(it.name for it in session.members() if it.status != "left" and it.name not in reports)
-        head = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
-        rows = [
-            _row(node, work, why, _remark(session, node, work, invocation.deadline))
-            for node, work, why in found
-        ]
-        lines = columns([head, *rows]) if found else ["No service is known; `polity service add` sets one up"]
-        lines += [printable(f"No report from {', '.join(silent)}, so services there may be missing")] * bool(
-            silent
-        )
-        data = {"services": [_data(*it) for it in found], "silent": silent}
+        entries = _entries(reports, session.node)
+        members = [member.name for member in session.members() if member.status != "left"]
+        silent = sorted(node for node in members if node not in reports)
+        rows = [_row(entry, _remark(session, entry, invocation.deadline)) for entry in entries]
+        lines = columns([_HEAD, *rows]) if rows else ["No service is known; `polity service add` sets one up"]
+        if silent:
+            lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
+        data = {"services": [_data(entry) for entry in entries], "silent": silent}
         return invocation.report(Answer(data, "\n".join(lines)))
 
 
+def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_Entry]:
+    entries = [
+        _Entry(node, work, why_unfit(report, work))
+        for node, report in reports.items()
+        for work in report.work
+        if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
+    ]
+    reported_here = {entry.work.role for entry in entries if entry.node == own_node}
+    entries += [_Entry(own_node, work, "") for work in _own_ties() if work.role not in reported_here]
+    return sorted(entries, key=lambda entry: (entry.work.role, entry.node))
+
+
 def _own_ties() -> list[WorkReport]:
-    """A supervisor reports nothing beside a hook, or if it still runs an earlier version."""
-    with suppress(PolityError, OSError):
-        return [
-            WorkReport(it.role, origin=Origin.TIE, members=it.members, fence=it.fence or Fence.NONE)
-            for it in map(Tie.definition, Tie.all())
-        ]
-    return []
+    """Read this node's ties from their files. A supervisor reports nothing beside a hook, or if it is old."""
+    try:
+        definitions = [tie.definition() for tie in Tie.all()]
+    except (PolityError, OSError):
+        return []
+    return [
+        WorkReport(tied.role, origin=Origin.TIE, members=tied.members, fence=tied.fence or Fence.NONE)
+        for tied in definitions
+    ]
 
 
-def _remark(session: Session, node: str, work: WorkReport, deadline: Deadline) -> str:
-    """What holds the work back, although the node's report does not say so."""
+def _remark(session: Session, entry: _Entry, deadline: Deadline) -> str:
+    """Return what holds the work back although the node's report does not say so, or ""."""
+    node, work, _ = entry
     if work.phase == Phase.STARTING and (other := blocking_node(session, work.seat, node, deadline)):
         return f" (waits for the work on {other} to stop)"
     with suppress(PolityError):
@@ -82,20 +97,32 @@ def _remark(session: Session, node: str, work: WorkReport, deadline: Deadline) -
     return ""
 
 
-def _row(node: str, work: WorkReport, why: str, remark: str) -> tuple[str, ...]:
-    state = "not running" if work.phase == Phase.ENDED else work.phase or "not known"
-    if why and work.phase == Phase.STANDBY:
-        state = Phase.UNFIT
-    if work.is_pinned:
-        state = "up, pinned" if work.phase == Phase.UP else "not up, pinned"
+def _row(entry: _Entry, remark: str) -> tuple[str, ...]:
+    node, work, why = entry
+    state = _state(entry)
     if is_home(node, work.prefer):
         state += " (home)"
+    state += remark
+    if why:
+        state += f": {why}"
     members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
     lease = f"{work.lease_s} s" if work.lease_s else "?"
-    return work.role, node, lease, work.fence or "-", members, f"{state}{remark}{why and f': {why}'}"
+    return work.role, node, lease, work.fence or "-", members, state
 
 
-def _data(node: str, work: WorkReport, why: str) -> dict[str, object]:
+def _state(entry: _Entry) -> str:
+    phase = entry.work.phase
+    if entry.work.is_pinned:
+        return "up, pinned" if phase == Phase.UP else "not up, pinned"
+    if phase == Phase.STANDBY and entry.why_unfit:
+        return Phase.UNFIT
+    if phase == Phase.ENDED:
+        return "not running"
+    return phase or "not known"
+
+
+def _data(entry: _Entry) -> dict[str, object]:
+    node, work, why = entry
     return {
         "role": work.role,
         "node": node,

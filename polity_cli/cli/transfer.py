@@ -73,21 +73,26 @@ def transfer(
                 warning = check_target(session, role, to, holder, term, deadline)
         operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
         decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))
-        tenure, previous = decision.outcome.tenure, decision.outcome.previous_holder
-        text = ""
-        if decision.error is None and tenure is not None:
-            text = f"{tenure.holder} already holds {role} (term {tenure.term})"
-            if decision.outcome.verdict is Verdict.TRANSFERRED:
-                text = (
-                    f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
-                )
-        if decision.outcome.verdict is not Verdict.TRANSFERRED:
+        tenure = decision.outcome.tenure
+        previous = decision.outcome.previous_holder
+        has_moved = decision.outcome.verdict is Verdict.TRANSFERRED
+        if not has_moved:
             warning = ""
-        if until_up and decision.error is None and tenure is not None:
-            name = session.name_of(role, deadline=soon())
-            text += f"\n{_wait_until_up(invocation, name, tenure, previous)}"
+        lines = []
+        if decision.error is None and tenure is not None:
+            lines.append(_result(role, tenure, previous, has_moved=has_moved))
+            if until_up:
+                seat = session.name_of(role, deadline=soon())
+                lines.append(_wait_until_up(invocation, seat, tenure, previous))
         data = {**holder_and_term(tenure), "previous_holder": previous, "warning": warning}
-        return invocation.report(decision.answer(data, text, warning and f"polity: {warning}"))
+        note = f"polity: {warning}" if warning else ""
+        return invocation.report(decision.answer(data, "\n".join(lines), note))
+
+
+def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool) -> str:
+    if not has_moved:
+        return f"{tenure.holder} already holds {role} (term {tenure.term})"
+    return f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
 
 
 def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: str | None) -> str:

@@ -1,5 +1,7 @@
 """`polity undrain [NODE]`."""
 
+from functools import partial
+
 import click
 
 from polity_cli.cli.answer import Answer
@@ -25,8 +27,13 @@ def undrain(node: str | None, reason: str, options: Options) -> int:
     """
     with open_invocation("undrain", options) as invocation:
         session = invocation.connect()
-        name, was = invocation.with_retries(lambda: drain.undrain(session, node, reason, invocation.deadline))
-        data = {"outcome": "undrained", "node": name, "was_drained": was, "seconds": invocation.seconds()}
-        return invocation.report(
-            Answer(data, f"{name} takes roles again" if was else f"{name} was not drained")
-        )
+        undo = partial(drain.undrain, session, node, reason, invocation.deadline)
+        name, was_drained = invocation.with_retries(undo)
+        data = {
+            "outcome": "undrained",
+            "node": name,
+            "was_drained": was_drained,
+            "seconds": invocation.seconds(),
+        }
+        text = f"{name} takes roles again" if was_drained else f"{name} was not drained"
+        return invocation.report(Answer(data, text))

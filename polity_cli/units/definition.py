@@ -39,7 +39,10 @@ class Definition(NamedTuple):
     @property
     def before_mounts(self) -> list[str]:
         """The services that a later mount may need, so that they must outlast it."""
-        return [it for it in self.services if any(map(is_mount, self.units[self.units.index(it) :]))]
+        if not self.mounts:
+            return []
+        earlier = self.units[: self.units.index(self.mounts[-1])]
+        return [unit for unit in earlier if not is_mount(unit)]
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -70,7 +73,7 @@ def is_mount(unit: str) -> bool:
 
 
 def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
-    """The bounds of a work lock on a node whose watchdog device has this time-out.
+    """Return the bounds of a work lock on a node whose watchdog device has this time-out.
 
     After the grace, a stop gets 0.3 of the role's lease, and KILL comes after two thirds of that. The lock
     outlasts the reset by one more time-out, because the kernel feeds the device when its owner is killed.
@@ -81,5 +84,5 @@ def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
 
 
 def fed_for_s(lock: Bounds, timeout_s: int) -> float:
-    """How long after a confirmation of the lock the device may be fed."""
+    """Return how long after a confirmation of the lock the device may be fed."""
     return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s
