@@ -15,7 +15,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.reasons import RUN_STARTS, lease_over
 from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
-from polity_cli.run.takeover import HolderState, HolderWatch
+from polity_cli.run.takeover import HolderState, HolderWatch, seems_alive
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.run_locks import RunLock
 
@@ -110,11 +110,7 @@ class Candidacy:
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             leave_term(lock, job.role, session.node, outcome.tenure)
             return None
-        if _is_overtaken(outcome):
-            return None
-        if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
-            raise error
-        return outcome.tenure
+        return _tenure_after_transfer(session, job, outcome)
 
     def _contest(self, session: Session, job: Job, lock: RunLock, lost: Outcome) -> Tenure | None:
         """Take the role if the holder's lease is over and the job allows it. Otherwise raise LostElection."""
@@ -122,28 +118,32 @@ class Candidacy:
         assert held is not None
         if job.is_skipped_in(held):
             raise slot_paused(job)
-        may_take = job.takes_over and held.is_of_a_run
-        may_spare_slot = bool(job.slot) and held.slot == held.after_slot and not held.is_paused
-        is_new = job.role not in self._watches or held.term != self._watches[job.role].term
-        if is_new:
-            self._watches[job.role] = HolderWatch(held.term, job.bounds)
-        if may_spare_slot and is_new:
-            holder = (
-                HolderState.UNKNOWN
-            )  # most holders use their slot in a moment, so a question would be wasted
-        elif may_take or (may_spare_slot and not job.wait):
-            holder = self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
-        else:
-            holder = HolderState.STAYS
-        if holder is HolderState.LAPSED and may_take:
+        state = self._judge_holder(session, job, held)
+        if state is HolderState.LAPSED and _may_take_over(job, held):
             return self._take_over(session, job, lock, held)
-        if job.is_block and not job.wait and not may_spare_slot:
-            # A later hold takes over once the lease is over. Only a dead holder without one needs patience.
-            is_alive = any((it.name, it.status) == (held.holder, "alive") for it in session.last_members)
-            if is_alive or self._watches[job.role].has_seen_lease:
-                holder = HolderState.STAYS
         self.lost_in = held
-        raise lost_to(session, job, lost, HolderInDoubt if holder is HolderState.UNKNOWN else LostElection)
+        is_in_doubt = state is HolderState.UNKNOWN and self._is_worth_a_retry(session, job, held)
+        raise lost_to(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
+
+    def _judge_holder(self, session: Session, job: Job, held: Tenure) -> HolderState:
+        """Return whether the holder lives. The voters are asked only if the answer matters to this job."""
+        if job.role not in self._watches or self._watches[job.role].term != held.term:
+            self._watches[job.role] = HolderWatch(held.term, job.bounds)
+            if _may_spare_slot(job, held):
+                return HolderState.UNKNOWN  # most holders use their slot in a moment
+        if _may_take_over(job, held) or (_may_spare_slot(job, held) and not job.wait):
+            return self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
+        return HolderState.STAYS
+
+    def _is_worth_a_retry(self, session: Session, job: Job, held: Tenure) -> bool:
+        """Return whether to find out more about a holder in doubt.
+
+        A block that does not wait gives up, because a later block takes over once the lease is over. It needs
+        patience only for a dead holder without a lease.
+        """
+        if not job.is_block or job.wait or _may_spare_slot(job, held):
+            return True
+        return not (seems_alive(session, held.holder) or self._watches[job.role].has_seen_lease)
 
     def _take_over(self, session: Session, job: Job, lock: RunLock, held: Tenure) -> Tenure | None:
         """Transfer the role to this node. Returns None if its term or its slot has changed meanwhile."""
@@ -162,18 +162,32 @@ class Candidacy:
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()
             return None
-        if _is_overtaken(outcome):
+        won = _tenure_after_transfer(session, job, outcome)
+        if won is None:
             return None
-        if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
-            raise error
-        cut_off = (
-            f"; its command for the slot {held.slot} was cut off" if held.slot != held.after_slot else ""
-        )
-        self._frontend.report(
-            f"{session.node} takes {job.role} over from {held.holder}, whose lease is over{cut_off}",
-            is_urgent=True,
-        )
-        return outcome.tenure
+        text = f"{session.node} takes {job.role} over from {held.holder}, whose lease is over"
+        if held.slot != held.after_slot:
+            text += f"; its command for the slot {held.slot} was cut off"
+        self._frontend.report(text, is_urgent=True)
+        return won
+
+
+def _may_take_over(job: Job, held: Tenure) -> bool:
+    return job.takes_over and held.is_of_a_run
+
+
+def _may_spare_slot(job: Job, held: Tenure) -> bool:
+    """Return whether the holder has used no slot yet, and so may leave this job's slot free."""
+    return bool(job.slot) and held.slot == held.after_slot and not held.is_paused
+
+
+def _tenure_after_transfer(session: Session, job: Job, outcome: Outcome) -> Tenure | None:
+    """Return the tenure that a transfer has won, or None if it is over already. Raises PolityError."""
+    if _is_overtaken(outcome):
+        return None
+    if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
+        raise error
+    return outcome.tenure
 
 
 def _is_overtaken(outcome: Outcome) -> bool:
@@ -184,7 +198,7 @@ def _is_overtaken(outcome: Outcome) -> bool:
 def lost_to(
     session: Session, job: Job, outcome: Outcome, kind: type[LostElection] = LostElection
 ) -> LostElection:
-    """The error of a job whose role another node holds in the tenure of `outcome`."""
+    """Return the error of a job whose role another node holds in the tenure of `outcome`."""
     lost = outcome._replace(verdict=Verdict.LOST)
     error = error_of((Purpose.ELECT, job.role), lost, session.electorate(), session.last_members)
     assert isinstance(error, LostElection)

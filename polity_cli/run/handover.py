@@ -58,7 +58,7 @@ class Wait(NamedTuple):
 def wait_for_runs(
     session: Session, role: str, tenure: Tenure, *, ended_up_to: int, deadline: Deadline
 ) -> Wait:
-    """How long this node, whose run has won this tenure, has to wait before it starts its command.
+    """Return how long this node, whose run has won this tenure, must wait before it starts its command.
 
     The caller knows that all commands of this node up to the term `ended_up_to` have ended. Raises NoQuorum,
     SerfError.
@@ -70,14 +70,16 @@ def wait_for_runs(
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
         return Wait()  # this tenure is over, as the next query will show
-    left_s, answered_s = max(latest.left_s, older_s), boottime_s()
+    left_s = max(latest.left_s, older_s)
+    answered_s = boottime_s()
     if latest.node is None or not left_s:
         return Wait(older_s)
     has_ended = latest.node == session.node and latest.term <= ended_up_to
     # A dead node must not delay the first lease beyond the wait, or other runs take the role over.
     if not has_ended and not _has_ended(session, role, latest, min(left_s, ANSWER_S)):
         return Wait(max(0, left_s - int(boottime_s() - answered_s)), latest.node, latest.term)
-    return Wait(older_s if latest.term < tenure.term - 2 else 0)
+    is_of_preceding_tenure = latest.term >= tenure.term - 2
+    return Wait() if is_of_preceding_tenure else Wait(older_s)
 
 
 def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
@@ -94,7 +96,8 @@ def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadli
     """Like `Tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
     if tenure.is_leased or not tenure.is_of_a_run:
         return tenure.is_leased
-    return any(it.term == tenure.term or it.older_s for it in session.leases(role, deadline=deadline))
+    leases = session.leases(role, deadline=deadline)
+    return any(lease.term == tenure.term or lease.older_s for lease in leases)
 
 
 def is_outlived(session: Session, role: str, term: int, deadline: Deadline) -> bool:

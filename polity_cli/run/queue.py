@@ -44,8 +44,10 @@ class QueueView:
         """Behind all places, until the run has a place."""
         self._ahead: list[Place] = []
         self._skipped = 0
+        """How many further places are ahead, which the excerpt does not list."""
         self._heard_s = -inf
         self._excerpts_from_s = inf
+        """From when on to ask the voters for excerpts: never, until the queue is seen to be long."""
 
     @property
     def is_known(self) -> bool:
@@ -55,30 +57,45 @@ class QueueView:
         self, session: Session, own: Place | None, deadline: Deadline, *, is_local: bool
     ) -> RoleQueue | None:
         """Return `RoleQueue.excerpt`, or None if no voter answers. Raises SerfError, LedgerError."""
-        found = None
-        if own is not None and not is_local and monotonic() >= self._excerpts_from_s:
-            found = excerpt_of(session, self._role, own, deadline=deadline)
-            if found is None:
-                self._excerpts_from_s = monotonic() + SILENT_VOTERS_S
         self._own = own or self._own
-        if found is None:
-            if (whole := queue_of(session, self._role, deadline=deadline)) is None:
-                return None
-            if len(whole.places) > NEAREST and self._excerpts_from_s == inf:
-                self._excerpts_from_s = -inf
-            found = whole.excerpt(self._own)
-        queue, self._skipped = found
+        excerpt = None
+        if own is not None and not is_local:
+            excerpt = self._ask_for_excerpt(session, own, deadline)
+        excerpt = excerpt or self._cut_from_whole(session, deadline)
+        if excerpt is None:
+            return None
+        queue, self._skipped = excerpt
         self._ahead = [place for place in queue.places if place.is_ahead_of(self._own)]
         self._heard_s = monotonic()
         return queue
 
+    def _ask_for_excerpt(
+        self, session: Session, own: Place, deadline: Deadline
+    ) -> tuple[RoleQueue, int] | None:
+        if monotonic() < self._excerpts_from_s:
+            return None
+        excerpt = excerpt_of(session, self._role, own, deadline=deadline)
+        if excerpt is None:
+            self._excerpts_from_s = monotonic() + SILENT_VOTERS_S
+        return excerpt
+
+    def _cut_from_whole(self, session: Session, deadline: Deadline) -> tuple[RoleQueue, int] | None:
+        whole = queue_of(session, self._role, deadline=deadline)
+        if whole is None:
+            return None
+        if len(whole.places) > NEAREST and self._excerpts_from_s == inf:
+            self._excerpts_from_s = -inf
+        return whole.excerpt(self._own)
+
     def forget_if_lapsed(self) -> None:
-        """Call this when a quorum answers, but no voter shows the queue."""
+        """Forget places that must have lapsed. Call this when a quorum answers, but none shows the queue."""
         if monotonic() > self._heard_s + PLACE_S:
-            self._ahead, self._skipped, self._heard_s = [], 0, -inf
+            self._ahead = []
+            self._skipped = 0
+            self._heard_s = -inf
 
     def position(self, session: Session) -> Position:
-        """Counts as many of the skipped waiters alive as Serf shows of the listed ones. Raises SerfError."""
+        """Count the living waiters ahead. Of the skipped ones, the same share lives. Raises SerfError."""
         if not self._ahead:
             return Position()
         status = session.status_of({place.node for place in self._ahead})
@@ -98,11 +115,14 @@ class OwnPlace:
         self._role = role
         self._renewed_s = -inf
         self._answered = 0
+        """The latest question of a drain that a renewal has answered."""
 
     def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
-        """Raises NoQuorum, SerfError. A place that has lapsed comes back with its ticket."""
+        """Have a quorum record the place, which keeps its ticket even after a lapse. Raises PolityError."""
         session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
-        self._renewed_s, self._answered = monotonic(), queue.question if queue else self._answered
+        self._renewed_s = monotonic()
+        if queue is not None:
+            self._answered = queue.question
 
     def step_back(self, queue: RoleQueue) -> None:
         """Go behind all waiters of the same priority. The voters learn of that at the next `renew`."""
@@ -120,18 +140,20 @@ class OwnPlace:
         return queue is not None and queue.question not in (0, self._answered)
 
     def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:
-        """Sooner if the voter that has shown `queue` lacks this place, and at once if a drain asks."""
+        """Return when to renew: sooner if `queue` lacks this place, and at once if a drain asks."""
         if self.is_asked(queue):
             return -inf
-        return self._renewed_s + (_MISSING_S if queue and self.place not in queue.places else every_s)
+        is_missing = queue is not None and self.place not in queue.places
+        return self._renewed_s + (_MISSING_S if is_missing else every_s)
 
     def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:
         """Whether a waiter on this node has lost its place. If it is stopped, the agent wakes it in vain."""
-        placed = {self.place.number, *(it.number for it in queue.places if it.node == self.place.node)}
+        placed = {place.number for place in queue.places if place.node == self.place.node}
+        placed.add(self.place.number)
         return any(self._has_waiter(number) for number in range(len(placed) + 2) if number not in placed)
 
     def leave(self, session: Session) -> None:
-        """Tell the voters. If that fails, the place lapses."""
+        """Tell the voters that the place is given up. If that fails, the place lapses."""
         with suppress(PolityError):
             session.renew_place(self._role, self.place, 0, deadline=Deadline(ANSWER_S))
 
@@ -143,5 +165,5 @@ class OwnPlace:
 
 
 def own_address(session: Session) -> str:
-    """This node's address in Serf, which tells nodes of the same name on one machine apart."""
+    """Return this node's address in Serf, which tells nodes of the same name on one machine apart."""
     return next((node.address for node in session.members() if node.name == session.node), "")

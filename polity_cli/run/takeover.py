@@ -25,6 +25,7 @@ A living holder can still be deposed: answers that lie further apart than the le
 from collections import Counter
 from collections.abc import Collection
 from enum import Enum
+from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
@@ -45,7 +46,7 @@ class HolderState(Enum):
 
 
 def first_lease_s(bounds: Bounds) -> float:
-    """How long a winner may take for its first lease, after all earlier leases are over.
+    """Return how long a winner may take for its first lease, after all earlier leases are over.
 
     No voter knows the winner's bounds yet, so a waiter goes by its own: the runs of a role usually have the
     same. A winner that cannot reach a quorum within its grace could not keep a command running either. A
@@ -61,9 +62,21 @@ def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
 
 
 def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
-    """As in `handover.py`, only the latest term counts: a voter that was away may show an earlier one."""
-    term = max((lease.term for lease in leases), default=0)
-    return term > tenure.term or any(it.older_s or (it.left_s and it.term == term) for it in leases)
+    """Return whether a command may be running.
+
+    As in `handover.py`, only the latest term counts: a voter that was away may show an earlier one.
+    """
+    latest_term = max((lease.term for lease in leases), default=0)
+    if latest_term > tenure.term:
+        return True
+    return any(lease.older_s or (lease.left_s and lease.term == latest_term) for lease in leases)
+
+
+class _Reading(NamedTuple):
+    """The seconds that a voter has first shown of a renewal, and when that answer arrived."""
+
+    left_s: int
+    at_s: float
 
 
 class HolderWatch:
@@ -73,25 +86,33 @@ class HolderWatch:
         self.term = term
         self.has_seen_lease = False
         self._first_lease_s = first_lease_s(bounds)
-        self._first: dict[tuple[bytes, int], tuple[int, float]] = {}
-        """By voter and epoch: the seconds first shown of the latest renewal, and when that answer arrived."""
+        self._readings: dict[tuple[bytes, int], _Reading] = {}
+        """Of the latest renewal, by voter and epoch."""
         self._renewals: Counter[bytes] = Counter()
+        """By voter."""
         self._idle_since_s: float | None = None
 
     def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> HolderState:
         """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
-        own = [lease for lease in leases if lease.term == tenure.term]
+        holders_leases = [lease for lease in leases if lease.term == tenure.term]
         if _may_run(tenure, leases):
-            self.has_seen_lease = True
-            self._idle_since_s = None
-            self._renewals.update(lease.voter for lease in own if self._is_renewed(lease, asked_s))
-            is_alive = any((it.name, it.status) == (tenure.holder, "alive") for it in session.last_members)
-            is_renewing = max(self._renewals.values(), default=0) >= (1 if is_alive else 2)
-            return HolderState.STAYS if is_renewing else HolderState.UNKNOWN
-        if own:
+            return self._judge_renewals(holders_leases, asked_s, is_alive=seems_alive(session, tenure.holder))
+        if holders_leases:
             return HolderState.LAPSED if lease_is_over(tenure, leases) else HolderState.STAYS
+        return self._judge_without_lease(tenure, asked_s)
+
+    def _judge_renewals(self, leases: Collection[Lease], asked_s: float, *, is_alive: bool) -> HolderState:
+        self.has_seen_lease = True
+        self._idle_since_s = None
+        for lease in leases:
+            if self._is_renewed(lease, asked_s):
+                self._renewals[lease.voter] += 1
+        needed = 1 if is_alive else 2
+        return HolderState.STAYS if max(self._renewals.values(), default=0) >= needed else HolderState.UNKNOWN
+
+    def _judge_without_lease(self, tenure: Tenure, asked_s: float) -> HolderState:
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
         patience_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
@@ -100,15 +121,22 @@ class HolderWatch:
         return HolderState.LAPSED if tenure.is_leased else HolderState.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
+        """Return whether a voter shows more time than can be left of its earlier reading."""
         if is_joint_epoch(lease.epoch):
             return False
         key = lease.voter, lease.epoch
-        first_s, at_s = self._first.setdefault(key, (lease.left_s, boottime_s()))
-        passed_s = int(max(0.0, asked_s - at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
-        if lease.left_s <= max(0, first_s - passed_s):
+        reading = _Reading(lease.left_s, boottime_s())
+        earlier = self._readings.setdefault(key, reading)
+        passed_s = int(max(0.0, asked_s - earlier.at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
+        if lease.left_s <= max(0, earlier.left_s - passed_s):
             return False
-        self._first[key] = lease.left_s, boottime_s()
+        self._readings[key] = reading
         return True
+
+
+def seems_alive(session: Session, node: str | None) -> bool:
+    """Return whether Serf showed the node alive at the session's last operation."""
+    return any(member.name == node and member.status == "alive" for member in session.last_members)
 
 
 class Lapses:
@@ -118,6 +146,6 @@ class Lapses:
         self._watches: dict[tuple[str, int], HolderWatch] = {}
 
     def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-        """Raises NoQuorum, SerfError."""
+        """Return whether a run holds the role whose lease is over. Raises NoQuorum, SerfError."""
         watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
         return watch.judge(session, role, tenure, deadline) is HolderState.LAPSED

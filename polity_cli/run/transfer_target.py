@@ -33,20 +33,18 @@ class WaiterPresence(Enum):
 
 def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline: Deadline) -> WaiterPresence:
     """Return whether a run on `node` waits for the role, which a run holds in `tenure`. Raises SerfError."""
-    arrival = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
     base, number = split_seat(role)
     names = (role, base) if number > 1 else (role,)  # a run that waits for any seat is in the role's queue
     try:
-        while queues := [it for name in names if (it := queue_of(session, name, deadline=_soon(deadline)))]:
-            if any(place.node == node for queue in queues for place in queue.places):
-                return WaiterPresence.PRESENT
-            if not arrival.left_s():
-                break
-            sleep(min(_POLL_S, arrival.left_s()))
+        if _enters_queue_soon(session, names, node, deadline):
+            return WaiterPresence.PRESENT
         # One voter may have missed the place: it has restarted, or is new and the change had no room for it.
         for name in names:
-            if (found := is_queued(session, name, node, _soon(deadline))) is not False:
-                return WaiterPresence.PRESENT if found else WaiterPresence.UNKNOWN
+            is_known = is_queued(session, name, node, _soon(deadline))
+            if is_known is None:
+                return WaiterPresence.UNKNOWN
+            if is_known:
+                return WaiterPresence.PRESENT
         # A change of the electorate that could not name all leases has dropped the places too.
         if any(lease.older_s for lease in session.leases(role, deadline=deadline)):
             return WaiterPresence.UNKNOWN
@@ -54,6 +52,19 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
     except NoQuorum:
         return WaiterPresence.UNKNOWN
     return WaiterPresence.UNKNOWN if _may_have_earlier_run(log, node) else WaiterPresence.ABSENT
+
+
+def _enters_queue_soon(session: Session, roles: Sequence[str], node: str, deadline: Deadline) -> bool:
+    """Return whether one voter shows a place of `node`, now or in a moment."""
+    patience = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
+    while True:
+        answers = [queue_of(session, role, deadline=_soon(deadline)) for role in roles]
+        queues = [queue for queue in answers if queue is not None]
+        if any(place.node == node for queue in queues for place in queue.places):
+            return True
+        if not queues or not patience.left_s():
+            return False
+        sleep(min(_POLL_S, patience.left_s()))
 
 
 def _soon(deadline: Deadline) -> Deadline:
