@@ -31,8 +31,12 @@ LOOK_S = 0.5
 """How often a run looks at what nothing announces, while that matters: a lock, a renewal, Serf's members."""
 DOUBT_S = 1.0
 """Voters show leases in whole seconds, so an earlier question would learn nothing new."""
-_ANSWERS_PER_ELECTION, _ANSWERS_PER_START = 25, 5
+_ANSWERS_PER_ELECTION = 25
+"""An election gets as much time as this many answers of a quorum take."""
+_ANSWERS_PER_START = 5
+"""A winner needs about this many answers until it has used its slot."""
 _READS_PER_ELECTION = 20
+"""While a vacancy lasts, about this many far waiters read the hints in the time of one election."""
 LONGEST_SLEEP_S = 10.0
 """No news tell a waiter that `only_if` fails, or that the waiters ahead are gone."""
 _SETTLED_S = 5.0
@@ -41,7 +45,7 @@ because the next change may follow soon."""
 
 
 class SeatState:
-    """All times are by `monotonic`."""
+    """What a run knows of one seat. All times are by `monotonic`."""
 
     def __init__(self, number: int, role: str) -> None:
         self.number = number
@@ -50,8 +54,13 @@ class SeatState:
         """The latest tenure, from a hint or from a quorum."""
         self.last_held = VACANT
         self.hint: RoleQueue | None = None
-        self.changed_s = self.lease_until_s = self.not_before_s = 0.0
+        self.changed_s = 0.0
+        self.lease_until_s = 0.0
+        """When the lease in the hint ends; 0 if none runs."""
+        self.not_before_s = 0.0
+        """The run does not stand for this tenure earlier."""
         self.renewed_s = -inf
+        """When a hint has last shown a renewal."""
         self._renewed_until_s = 0.0
         self.is_end_news = False
         """Whether the agent will wake this run when the lease ends."""
@@ -67,24 +76,39 @@ class SeatState:
         """Only for a run that does not wait: when an attempt left in doubt whether the holder lives."""
 
     def note(self, tenure: Tenure) -> None:
-        if tenure != self.tenure:
-            if self.tenure is not None:
-                self.not_before_s, self.doubted_s = 0.0, -inf
-            self.tenure, self.changed_s, self.open_since_s = tenure, monotonic(), inf
-            self.paused_until_s = None
-            self.last_held = self.last_held if tenure.is_vacant else tenure
+        """Take the latest tenure. A new one ends all that the run has concluded of the one before."""
+        if tenure == self.tenure:
+            return
+        if self.tenure is not None:
+            self.not_before_s = 0.0
+            self.doubted_s = -inf
+        self.tenure = tenure
+        self.changed_s = monotonic()
+        self.open_since_s = inf
+        self.paused_until_s = None
+        if not tenure.is_vacant:
+            self.last_held = tenure
 
     def note_hint(self, hint: RoleQueue | None) -> None:
-        before, self.hint = self.hint, hint
+        """Take a voter's hint, or None if no voter has answered."""
+        before = self.hint
+        self.hint = hint
         self.lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
         if before is None:
             self._renewed_until_s = self.lease_until_s
         elif self.lease_until_s > self._renewed_until_s + DOUBT_S:
-            self.renewed_s, self._renewed_until_s = monotonic(), self.lease_until_s
+            self.renewed_s = monotonic()
+            self._renewed_until_s = self.lease_until_s
         self._renewed_until_s = min(self._renewed_until_s, self.lease_until_s)
-        is_news = hint is not None and (before is None or hint.tenure != before.tenure)
-        if hint and is_news and (self.tenure is None or hint.tenure.term >= self.tenure.term):
+        if hint is None or (before is not None and hint.tenure == before.tenure):
+            return
+        if self.tenure is None or hint.tenure.term >= self.tenure.term:
             self.note(hint.tenure)
+
+    @property
+    def is_open(self) -> bool:
+        """As of the last `Seats.next_opening`."""
+        return self.open_since_s < inf
 
     def is_held_by(self, node: str | None) -> bool:
         return self.tenure is not None and self.tenure.holder == node
@@ -122,7 +146,9 @@ class Seats:
         self._node = session.node
         self._read_s = -inf
         self._silences = 0
-        self._answer_s = self._quorum_s = 0.0
+        """How often in a row no voter has given a hint."""
+        self._answer_s = 0.0
+        self._quorum_s = 0.0
 
     @property
     def queue(self) -> RoleQueue | None:
@@ -143,21 +169,22 @@ class Seats:
         return 1 if self.is_near else 1 + self.position.ahead // len(self.all)
 
     def renewed_s(self, asked_s: float) -> float:
-        """When all holders were last seen to renew, if a quorum has named them by `asked_s`.
+        """Return when all holders were last seen to renew, if a quorum has named them by `asked_s`.
 
         A voter that gets the renewals would get a change too, and its agent would pass that on.
         """
-        is_steady = self.is_served and all(it.lease_until_s and it.changed_s <= asked_s for it in self.all)
-        return min(seat.renewed_s for seat in self.all) if is_steady else -inf
+        are_unchanged = all(seat.lease_until_s and seat.changed_s <= asked_s for seat in self.all)
+        return min(seat.renewed_s for seat in self.all) if self.is_served and are_unchanged else -inf
 
     def as_last_held(self) -> Seating:
-        return Seating(self._job.role, [Seat(it.number, it.role, it.last_held) for it in self.all])
+        return Seating(self._job.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
 
     def update(self, session: Session, own: Place | None) -> None:
         """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError."""
         if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
             self._read(session, own, Deadline(QUERY_TIMEOUT_S))
-            self._read_s, self.is_outdated = monotonic(), False
+            self._read_s = monotonic()
+            self.is_outdated = False
 
     def locate(self, session: Session) -> None:
         """Update `position` by what Serf shows of the waiters ahead. Raises SerfError."""
@@ -176,76 +203,91 @@ class Seats:
         """Record the result of `Follower.wait`. Returns whether the hints are worth reading again."""
         for seat in self.all:
             if terms.get(seat.role, 0) > seat.heard_term:
-                seat.heard_term, seat.heard_s = terms[seat.role], monotonic()
-        moved = sum(seat.hand_overs_heard for seat in self.all)
-        return bool(terms) and (self.is_local or self.position.ahead - moved <= 2 * len(self.all))
+                seat.heard_term = terms[seat.role]
+                seat.heard_s = monotonic()
+        still_ahead = self.position.ahead - sum(seat.hand_overs_heard for seat in self.all)
+        return bool(terms) and (self.is_local or still_ahead <= 2 * len(self.all))
 
     def unfilled_at_s(self) -> float:
-        """When a vacancy in the news has lasted so long that the waiters ahead may all have left."""
-        heard_s = [it.heard_s for it in self.all if it.hand_overs_heard and it.heard_term % 2 == 0]
-        return min(heard_s, default=inf) + self.election_s * (1 + self.position.ahead / _READS_PER_ELECTION)
+        """Return when a vacancy in the news has lasted so long that the waiters ahead may all have left."""
+        vacant = [seat for seat in self.all if seat.hand_overs_heard and seat.heard_term % 2 == 0]
+        vacant_since_s = min((seat.heard_s for seat in vacant), default=inf)
+        return vacant_since_s + self.election_s * (1 + self.position.ahead / _READS_PER_ELECTION)
 
     def next_opening(self, session: Session, asked_s: float) -> tuple[float, int]:
-        """When to stand, and for which seat. A quorum answered at `asked_s`."""
+        """Return when to stand, and for which seat. A quorum answered at `asked_s`."""
         now_s = monotonic()
         for seat in self.all:
             seat.open_since_s = min(seat.open_since_s, now_s) if self._is_open(session, seat) else inf
-        opened = [seat for seat in self.all if seat.open_since_s < inf]
+        opened = [seat for seat in self.all if seat.is_open]
         if not opened:
             return inf, 1
-        if opened[0].tenure is None or self._job.ends_in(opened[0].tenure):
-            return opened[0].not_before_s, opened[0].number
+        first = opened[0]
+        if first.tenure is None or self._job.ends_in(first.tenure):
+            return first.not_before_s, first.number
         # A seat that was just refused must not keep the run from the other seats.
-        opened = [seat for seat in opened if seat.not_before_s <= now_s] or opened
+        ready = [seat for seat in opened if seat.not_before_s <= now_s]
+        return self._first_turn(ready or opened, asked_s)
+
+    def _first_turn(self, opened: Sequence[SeatState], asked_s: float) -> tuple[float, int]:
+        """Return this run's earliest turn. The waiters on a node share the seats that it holds already."""
         own = [seat for seat in opened if seat.is_held_by(self._node)]
         free = [seat for seat in opened if seat not in own]
         free.sort(key=lambda seat: (not seat.is_held_by(None), seat.doubted_s))
         ahead, ahead_here = self.position
-        found = []
+        turns = []
         if own:
             # Without a quorum's word, the hint may be older than the end of a run here.
             is_confirmed = asked_s > own[ahead_here % len(own)].open_since_s
-            found.append(self._opening(own, ahead_here, ahead_here if is_confirmed else ahead))
+            turns.append(self._turn(own, ahead_here, ahead_here if is_confirmed else ahead))
         if free and ahead_here >= len(own):
-            found.append(self._opening(free, ahead, ahead))
-        return min(found)
+            turns.append(self._turn(free, ahead, ahead))
+        return min(turns)
+
+    def _turn(self, seats: Sequence[SeatState], index: int, ahead: int) -> tuple[float, int]:
+        """Return the time and the seat of a run that leaves one election to each round of waiters ahead."""
+        seat = seats[index % len(seats)]
+        rounds_ahead = ahead // len(seats)
+        return max(seat.open_since_s + rounds_ahead * self.election_s, seat.not_before_s), seat.number
 
     def look_at_s(self) -> float:
-        """When `next_opening` may have another result, although no news has come."""
-        is_first_here = not self.position.here
-        now_s, times_s = monotonic(), [self._read_at_s(), monotonic() + LONGEST_SLEEP_S]
+        """Return when `next_opening` may have another result, although no news has come."""
+        now_s = monotonic()
+        times_s = [self._read_at_s(), now_s + LONGEST_SLEEP_S]
         for seat in self.all:
-            # A holder on this node may die, a holder in doubt may renew, and a waiter ahead may fail in Serf.
-            if (is_first_here and seat.is_held_by(self._node)) or seat.is_in_doubt:
+            is_held_here = seat.is_held_by(self._node)
+            if is_held_here and not self.position.here:
+                # The holder on this node may die, and a run with --keep even ends without any news.
+                times_s.append(now_s + (LOOK_S if seat.last_held.is_leased else LOOK_S / 2))
+            if seat.is_in_doubt:  # the holder may renew
                 times_s.append(now_s + LOOK_S)
-            if seat.open_since_s < inf:
+            if seat.is_open:  # a waiter ahead may fail in Serf
                 times_s.append(now_s + LOOK_S * self.slowness)
-            if is_first_here and seat.is_held_by(self._node) and not seat.last_held.is_leased:
-                times_s.append(now_s + LOOK_S / 2)  # a run with --keep ends without any news
-            if seat.open_since_s == inf and not seat.is_held_by(self._node):
+            elif not is_held_here:
                 times_s.append(self._opens_at_s(seat))
         return min(times_s)
-
-    def _opening(self, seats: Sequence[SeatState], index: int, ahead: int) -> tuple[float, int]:
-        seat = seats[index % len(seats)]
-        return max(seat.open_since_s + ahead // len(seats) * self.election_s, seat.not_before_s), seat.number
 
     def _is_open(self, session: Session, seat: SeatState) -> bool:
         if monotonic() < self._opens_at_s(seat):
             return False
-        if seat.tenure is None or seat.tenure.holder != self._node or seat.tenure.has_had(self._job.slot):
+        job = self._job
+        tenure = seat.tenure
+        if tenure is None or tenure.holder != self._node or tenure.has_had(job.slot):
             return True
-        is_only_chance = not self._job.wait and len(self.all) == 1
-        hint, may_pass = seat.hint, self._job.is_block and self._job.takes_over
-        if may_pass and hint and hint.lease_term == seat.tenure.term and not hint.lease_ms:
+        has_lapsed = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
+        if has_lapsed and job.is_block and job.takes_over:
             return True  # the holder may be frozen
-        return is_only_chance or not has_runner(
-            session.namespace, self._node, seat.role, agent=own_address(session)
-        )
+        if self._has_one_chance:
+            return True
+        return not has_runner(session.namespace, self._node, seat.role, agent=own_address(session))
+
+    @property
+    def _has_one_chance(self) -> bool:
+        """Whether the run stands once, for the only seat. That attempt reports who holds the role."""
+        return not self._job.wait and len(self.all) == 1
 
     def _opens_at_s(self, seat: SeatState) -> float:
-        """When the seat is open if nothing changes, and if no run on this node uses it."""
-        job, tenure, hint = self._job, seat.tenure, seat.hint
+        """Return when the seat is open if nothing changes, and if no run on this node uses it."""
         if seat.is_refused or (seat.hand_overs_heard and not self.is_near):  # the hint is outdated
             return inf
         if seat.number > 1 and self.all[0].is_held_by(PAUSED):
@@ -253,69 +295,96 @@ class Seats:
         if seat.paused_until_s is not None:
             return seat.paused_until_s
         if seat.is_in_doubt:
-            # The holder needs several round trips to use its slot, and each question delays them.
-            pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
-            lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
-            return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
-        if tenure is None or tenure.holder in (None, self._node) or job.ends_in(tenure):
+            return self._doubt_ends_at_s(seat)
+        tenure = seat.tenure
+        if tenure is None or tenure.holder in (None, self._node) or self._job.ends_in(tenure):
             return -inf  # the attempt finds out, or reports that the slot is used or paused
-        if not job.wait and len(self.all) == 1:
-            return -inf  # the attempt reports who holds the role
-        if not (job.takes_over and tenure.is_of_a_run):
+        if self._has_one_chance:
+            return -inf
+        if not (self._job.takes_over and tenure.is_of_a_run):
             return inf
-        if hint is None or not job.wait:
+        return self._take_over_at_s(seat, tenure)
+
+    def _doubt_ends_at_s(self, seat: SeatState) -> float:
+        """Return when to ask again about a holder. It needs several round trips, which each question delays."""
+        pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
+        lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
+        return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
+
+    def _take_over_at_s(self, seat: SeatState, tenure: Tenure) -> float:
+        """Return when the lease of a run on another node seems to be over."""
+        hint = seat.hint
+        if hint is None or not self._job.wait:
             return -inf if self.is_near else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
         # The holder is starting, or waits for that lease; or this voter has missed the holder's lease.
-        return seat.changed_s + (job.bounds.lease_s if hint.lease_ms else self.election_s)
+        return seat.changed_s + (self._job.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _time_answers(self, answer_s: float) -> None:
         self._answer_s = answer_s
         self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
 
     def _read_at_s(self) -> float:
+        """Return when the hints are due: after their pause, or when a vacancy or a lease needs a look."""
+        watched = self.all if self._job.takes_over and self.is_near else ()
+        lease_ends_s = [seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_end_news]
+        return min(self._read_s + self._read_every_s(), self.unfilled_at_s(), *lease_ends_s)
+
+    def _read_every_s(self) -> float:
         every_s = self.election_s * max(0.5, self.position.ahead)
         if self.is_local:  # news reach the first waiter on this node, and the others look in case it hangs
-            every_s = every_s if self.position.here else inf
-        else:  # the slower the voters answer, the less they are asked
-            every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
-            if self.is_served and not self.position.here and all(it.open_since_s == inf for it in self.all):
-                unchanged_s = self._read_s - max(seat.changed_s for seat in self.all)
-                every_s = max(every_s, min(unchanged_s / 10, _SETTLED_S))
-            if self._silences:
-                every_s = max(every_s, backoff_s(self._silences, 2 * self.election_s, SILENT_VOTERS_S))
-        leased = self.all if self._job.takes_over and self.is_near else ()
-        ends_s = (it.lease_until_s or inf for it in leased if not it.is_end_news)
-        return min(self._read_s + every_s, self.unfilled_at_s(), *ends_s)
+            return every_s if self.position.here else inf
+        # The slower the voters answer, the less they are asked.
+        every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
+        if self.is_served and not self.position.here and not any(seat.is_open for seat in self.all):
+            unchanged_s = self._read_s - max(seat.changed_s for seat in self.all)
+            every_s = max(every_s, min(unchanged_s / 10, _SETTLED_S))
+        if self._silences:
+            every_s = max(every_s, backoff_s(self._silences, 2 * self.election_s, SILENT_VOTERS_S))
+        return every_s
 
     def _read(self, session: Session, own: Place | None, deadline: Deadline) -> None:
-        """Without a local voter, ask for one list, and about a single seat only if its lease may be over."""
+        """Read the hints of all seats."""
         self.is_local = has_local_queues(session, deadline)
         first, *others = self.all
         for seat in self.all:
             seat.heard_term = 0
         started_s = monotonic()
         first.note_hint(self._view.read(session, own, deadline, is_local=self.is_local))
-        self._silences = self._silences + 1 if first.hint is None else 0
-        if first.hint is not None and not self.is_local and self._quorum_s:
-            self._time_answers(max(self._quorum_s, monotonic() - started_s))
-        gets_news = self.is_local and self.is_served and not self.position.here
-        if first.hint is None or self.is_local:
+        if first.hint is None:
+            self._silences += 1
             for seat in others:
-                seat.note_hint(
-                    None if first.hint is None else queue_of(session, seat.role, deadline=deadline)
-                )
-        elif others:
-            listed = read_seats(session, first.role, self.names, deadline).seats
-            for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):
-                if not (self._job.takes_over and tenure.is_of_a_run):
-                    seat.note_hint(RoleQueue(tenure))
-                elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
-                    seat.note_hint(queue_of(session, seat.role, deadline=deadline))
+                seat.note_hint(None)
+        elif self.is_local:
+            self._silences = 0
+            for seat in others:
+                seat.note_hint(queue_of(session, seat.role, deadline=deadline))
+        else:
+            self._silences = 0
+            if self._quorum_s:
+                self._time_answers(max(self._quorum_s, monotonic() - started_s))
+            self._list_further_seats(session, deadline)
         for seat in self.all:
-            is_beaten = self.is_local and is_beaten_here(session, seat.role, deadline)
-            seat.is_end_news = gets_news and is_beaten
-            if is_beaten and seat.hint is not None and not session.has_agent:
-                # The note of a dead agent shows a lease for another minute, so only a quorum can tell.
-                seat.hint, seat.lease_until_s = seat.hint._replace(lease_ms=0), 0.0
+            self._note_beats(session, seat, deadline)
+
+    def _list_further_seats(self, session: Session, deadline: Deadline) -> None:
+        """Ask the voters for one list, and about a single seat only if its lease may be over."""
+        first, *others = self.all
+        if not others:
+            return
+        listed = read_seats(session, first.role, self.names, deadline).seats
+        for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):
+            if not (self._job.takes_over and tenure.is_of_a_run):
+                seat.note_hint(RoleQueue(tenure))
+            elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
+                seat.note_hint(queue_of(session, seat.role, deadline=deadline))
+
+    def _note_beats(self, session: Session, seat: SeatState, deadline: Deadline) -> None:
+        """Find out whether this node's agent keeps the seat's lease, and will announce its end."""
+        is_beaten = self.is_local and is_beaten_here(session, seat.role, deadline)
+        seat.is_end_news = is_beaten and self.is_served and not self.position.here
+        if is_beaten and seat.hint is not None and not session.has_agent:
+            # The note of a dead agent shows a lease for another minute, so only a quorum can tell.
+            seat.hint = seat.hint._replace(lease_ms=0)
+            seat.lease_until_s = 0.0

@@ -173,7 +173,7 @@ class Heir:
 
 def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
     """Return whether a run on another node has the role, and no take-over is due."""
-    return queue.tenure.is_leased and queue.tenure.holder != node and seats.all[0].open_since_s == inf
+    return queue.tenure.is_leased and queue.tenure.holder != node and not seats.all[0].is_open
 
 
 def _successions(
