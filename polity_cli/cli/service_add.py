@@ -45,6 +45,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
 def carry_out(
     invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
 ) -> Answer:
+    """Check the line, tie its members, and wait until they run or the node stands by. Raises PolityError."""
     inspection.check_systemd(as_root=not dry_run)
     states = inspection.find(definition.units)
     definition = definition._replace(units=tuple(states))
@@ -70,8 +71,9 @@ def carry_out(
         note = "\n".join(stop_times(definition, job.bounds, states))
         if dry_run or session is None:
             return preview(data, changes, _effects(plan, tie, definition, "would"))._replace(note=note)
-        for line in _effects(plan, tie, definition, "polity will") if plan.running or plan.cause else ():
-            terminal.say(line)
+        if plan.running or plan.cause:
+            for line in _effects(plan, tie, definition, "polity will"):
+                terminal.say(line)
         install.add(tie, definition, changes, plan.way)
     for path in changes.written:
         terminal.say(f"wrote {path}")
@@ -132,7 +134,7 @@ def _effects(plan: Plan, tie: Tie, definition: Definition, will: str) -> list[st
 
 
 def facts_of(definition: Definition) -> dict[str, Any]:
-    """For JSON."""
+    """Return the keys of a JSON answer that name the members."""
     last = (definition.services or definition.mounts or [""])[-1]
     return {"unit": last, "members": [*definition.addresses, *definition.units]}
 
@@ -172,7 +174,7 @@ def own_program() -> list[str]:
 
 
 def lasting_location(location: Location) -> dict[str, str]:
-    """systemd passes on neither the environment nor the working directory of `add`."""
+    """Return the location as options. systemd passes on neither environment nor working directory."""
     values = {}
     for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
         if value := given or variable(os.environ, str(name_of_variable)):
@@ -181,11 +183,13 @@ def lasting_location(location: Location) -> dict[str, str]:
 
 
 def _options(job: Job, definition: Definition, location: Location) -> list[str]:
+    """Return the options of the supervisor's command."""
     values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
     if job.health is not None:
         values |= dict(zip(HEALTH, job.health, strict=True))
     values |= lasting_location(location)
-    values |= {"fence": definition.fence, "stop_timeout": definition.stop_timeout_s}
+    values["fence"] = definition.fence
+    values["stop_timeout"] = definition.stop_timeout_s
     values["restarts"] = definition.restarts
     values["prefer"] = definition.prefer
     pairs = [*values.items(), *(("ip", address) for address in definition.addresses)]
@@ -194,6 +198,7 @@ def _options(job: Job, definition: Definition, location: Location) -> list[str]:
 
 
 def preview(data: dict[str, Any], changes: Changes, then: list[str]) -> Answer:
+    """Return the answer of a dry run: the changes of files, and the lines in `then`."""
     lines = []
     for path, text in changes.written.items():
         lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]

@@ -97,17 +97,23 @@ def waiting_by_role(
     members = session.last_members
     if ledger := _voting_ledger(session, deadline):
         places = ledger.waiters()
-        return {
-            role: waiting_nodes(places[key], members) if (key := key_of(role)) in places else []
-            for role in tenures
-        }
+        return {role: _waiting_nodes_of(role, places, members) for role in tenures}
     waiting = {}
-    for role in (role for role, tenure in tenures.items() if tenure.is_leased or role in also):
+    for role, tenure in tenures.items():
+        if not (tenure.is_leased or role in also):
+            continue
         queue = queue_of(session, role, deadline=deadline)
         if queue is None:
             break
         waiting[role] = waiting_nodes(queue.places, members)
     return waiting
+
+
+def _waiting_nodes_of(
+    role: str, places: Mapping[str, Iterable[Place]], members: Collection[Node]
+) -> list[str]:
+    key = key_of(role)
+    return waiting_nodes(places[key], members) if key in places else []
 
 
 def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) -> dict[str, dict[str, str]]:
@@ -127,10 +133,12 @@ def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) 
 
 
 def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str, str]:
-    """The notes in these places of an `unfit_queue`, of the nodes that Serf shows alive."""
-    notes = dict(sorted(note[:2] for note in map(UnfitNote.of, places)))
-    alive = {node.name for node in members if node.status == "alive"} if notes else set()
-    return {node: why for node, why in notes.items() if node in alive}
+    """Return the notes in these places of an `unfit_queue`, of the nodes that Serf shows alive."""
+    notes = sorted(UnfitNote.of(place) for place in places)
+    if not notes:
+        return {}
+    alive = {node.name for node in members if node.status == "alive"}
+    return {note.node: note.why for note in notes if note.node in alive}
 
 
 def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
@@ -168,6 +176,6 @@ def _voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
 
 
 def waiting_nodes(places: Iterable[Place], members: Collection[Node]) -> list[str]:
-    """The nodes of these places that Serf shows alive, in serving order, each node once."""
+    """Return the nodes of these places that Serf shows alive, in serving order, each node once."""
     alive = {node.name for node in members if node.status == "alive"}
     return list(dict.fromkeys(place.node for place in places if place.node in alive))

@@ -14,7 +14,7 @@ from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, waiting_nodes
-from polity_cli.consensus.places import ASKER, Place
+from polity_cli.consensus.places import ASKER, Place, RoleQueue
 from polity_cli.maintenance.patience import soon
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -82,11 +82,9 @@ class Standbys:
         """Return the places that count, each with the role in whose queue it is."""
         places = []
         for role in self._roles:
-            queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
-            for place in queue.places if queue else ():
-                if place.node not in drained and self._only in (None, place.node):
-                    places.append((role, place))
-        return places
+            queue = queue_of(session, role, deadline=Deadline(ANSWER_S)) or RoleQueue()
+            places += [(role, place) for place in queue.places if place.node not in drained]
+        return [(role, place) for role, place in places if self._only in (None, place.node)]
 
     def _fit_nodes(self, session: Session, nodes: list[str]) -> list[str]:
         self.unfit = {}

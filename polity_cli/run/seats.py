@@ -306,7 +306,7 @@ class Seats:
         return self._take_over_at_s(seat, tenure)
 
     def _doubt_ends_at_s(self, seat: SeatState) -> float:
-        """Return when to ask again about a holder. It needs several round trips, which each question delays."""
+        """Return when to ask again about a holder. Each question delays the holder's own steps."""
         pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
         lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
         return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
