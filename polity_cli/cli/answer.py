@@ -45,5 +45,6 @@ def report(answer: Answer, *, as_json: bool, code: int | None = None, is_error_s
     if error is not None and not is_error_shown:
         terminal.print_error(error)
     if answer.note and not as_json:
-        terminal.say(answer.note)
+        for line in answer.note.split("\n"):
+            terminal.say(line)
     return code if is_written else 1

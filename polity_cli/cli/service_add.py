@@ -78,8 +78,9 @@ def carry_out(
     for path in changes.written:
         terminal.say(f"wrote {path}")
     outcome, text = _wait_for_outcome(invocation, tie, definition, session.node)
-    if note and invocation.options.as_json:
-        terminal.say(note)
+    if invocation.options.as_json:
+        for line in note.splitlines():
+            terminal.say(line)
     return Answer({"outcome": outcome, **data}, text, note=note)
 
 
