@@ -2,7 +2,7 @@
 
 A drain waits for the work on its node, so that work must still get its locks and slots. A nested run wins its
 role, and then checks that the work around it goes on. So it holds its role before that work ends, and a drain
-that has seen the end finds the role in its next list (`maintenance/drain.py`).
+that has seen the end finds the role in its next list (`maintenance/evacuation.py`).
 """
 
 import os
