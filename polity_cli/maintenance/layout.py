@@ -105,7 +105,18 @@ class Layout:
             return f"it is unfit, because {why}"
         if any(work.phase in (Phase.ENDED, Phase.STOPPED) for work in self._work_on(role, node)):
             return "it does not stand by"  # its place has not lapsed yet
+        if lacking := self._jobs_left_behind(role, node):
+            return f"it lacks the job {min(lacking)}"
         return ""
+
+    def _jobs_left_behind(self, role: str, target: str) -> set[str]:
+        """Return the jobs of `--with` that the service's holders have and `target` lacks."""
+        holders = [str(self.tenures[seat].holder) for seat in self.roles[role]]
+        needed = {job for holder in holders for job in self._jobs_with(role, holder)}
+        return needed.difference(self._jobs_with(role, target))
+
+    def _jobs_with(self, role: str, node: str) -> list[str]:
+        return [work.role for work in self._reports.get(node, NodeReport()).work if work.with_service == role]
 
     def _why_stuck(self, role: str, seat: str, node: str) -> str:
         """Return why a seat must not be moved, or ""."""
@@ -137,9 +148,9 @@ class Layout:
 
     def _job_that_needs(self, role: str, node: str) -> str:
         """Return a running job of `--with`, which a move would cut off; or ""."""
-        for work in self._reports.get(node, NodeReport()).work:
-            if work.with_service == role and self.tenures.get(work.role, VACANT).holder == node:
-                return work.role
+        for job in self._jobs_with(role, node):
+            if self.tenures.get(job, VACANT).holder == node:
+                return job
         return ""
 
     def _is_up(self, role: str, seat: str, node: str) -> bool:

@@ -29,7 +29,7 @@ class World:
         self.work = {node: WorkReport("web", phase=Phase.STANDBY) for node in self.priorities}
         self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web")
         self.nodes = dict.fromkeys(self.status, NodeReport())
-        self.job = WorkReport("dump", with_service="web")
+        self.jobs = dict.fromkeys(self.status, WorkReport("dump", with_service="web"))
 
     def report(self, *nodes, **fields):
         for node in nodes:
@@ -42,7 +42,9 @@ class World:
         members = [Node(node, status, True) for node, status in self.status.items()]
         session = SimpleNamespace(holders=lambda deadline: self.tenures, members=lambda: members)
         places = tuple(Place(node, priority, 2, 0) for node, priority in self.priorities.items())
-        reports = {node: self.nodes[node]._replace(work=(work, self.job)) for node, work in self.work.items()}
+        reports = {
+            node: self.nodes[node]._replace(work=(work, self.jobs[node])) for node, work in self.work.items()
+        }
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=places))
             patch.setattr(layout, "read_reports", lambda *_, **__: reports)
@@ -70,6 +72,7 @@ UNABLE = {
     "it is drained": lambda world: world.hold(mark_of("n2"), "n2"),
     "it is unfit, because its last start has failed": lambda world: world.report("n2", failure="exit 1"),
     "it is unfit, because full": lambda world: world.nodes.update(n2=NodeReport(write_error="full")),
+    "it lacks the job dump": lambda world: world.jobs.update(n2=WorkReport("other")),
     "it does not stand by": lambda world: world.priorities.pop("n2"),
     "it does not stand by ": lambda world: world.report("n2", phase=Phase.ENDED),
 }
