@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from time import time
 
 from polity_cli.config.settings import Settings, load
+from polity_cli.consensus.names import composed
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.jobs import program
@@ -14,6 +15,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.status.schedules import times_at
+from polity_cli.units.tie import Tie
 from polity_cli.wire.report import Origin, WorkReport, described
 
 
@@ -65,7 +67,7 @@ def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
         yield "its timer is stopped", enable
     elif not units.is_enabled():
         yield "its timer is disabled, and will not start after a boot", enable
-    if not job.with_service:  # otherwise the files may come with the service's disk
+    if not _may_be_on_shared_disk(job):
         yield from _missing_files(job, units)
     if zone_named(job.schedule.zone) is None:
         yield "its time zone is unknown", f"install tzdata, with {job.schedule.zone}"
@@ -73,6 +75,17 @@ def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
         program.account_of(job.user)
     except BadInput:
         yield "its user does not exist", f"create the user {job.user}"
+
+
+def _may_be_on_shared_disk(job: Definition) -> bool:
+    """Say whether the job's files may come with a disk of its service. Only a tie can rule that out."""
+    if not job.with_service:
+        return False
+    for tie in Tie.all():
+        service = tie.definition()
+        if composed(service.role) == job.with_service:
+            return bool(service.mounts)
+    return True
 
 
 def _missing_files(job: Definition, units: JobUnits) -> Iterator[tuple[str, str]]:

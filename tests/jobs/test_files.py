@@ -18,12 +18,13 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs import admission, output, unit_files
 from polity_cli.jobs.crontab import crontab_line
 from polity_cli.jobs.definition import Definition
-from polity_cli.jobs.inventory import added_jobs
+from polity_cli.jobs.inventory import added_jobs, problems_of
 from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, State
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system import systemd
+from polity_cli.units.tie import Tie
 from tests.support import releases
 from tests.support.shapes import mismatches
 
@@ -115,6 +116,15 @@ def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_pa
     assert (report.role, report.line, report.scheduled_at) == ("backup", "0 3 * * *", JOB.since)
     assert "secret" not in repr(report)
     assert [slot[-7:] for slot in report.slots] == ["T03:00Z"] * 3
+
+
+@pytest.mark.parametrize(("members", "is_missing"), [("db.service", True), ("srv.mount db.service", False)])
+def test_only_a_disk_of_its_service_excuses_a_missing_program(monkeypatch, members, is_missing) -> None:
+    line = ["polity", "service", "supervise", "--role=db", "--", *members.split()]
+    monkeypatch.setattr(Tie, "all", lambda: [Tie.of("db.service")])
+    monkeypatch.setattr(Tie, "command", lambda tie: line)
+    problems = dict(problems_of(JOB._replace(argv=("/srv/no-dump",), with_service="db")))
+    assert ("its program is missing or not executable" in problems) == is_missing
 
 
 def test_only_the_latest_attempts_are_kept(tmp_path: Path) -> None:
