@@ -1,1 +1,20 @@
-"""`polity service`: systemd units that run only while their node holds a role."""
+"""`polity service`: addresses, mounts and services that are on a node only while it holds their role.
+
+A *tie* binds these *members* to a role. Start with `tie.py`, which says what systemd guarantees, and with
+`term.py`, which has the order of steps.
+
+- `add` and `remove`: `admission.py` refuses a line, `plan.py` chooses the way that stops the least,
+  `layout.py` and `unit_texts.py` give the files, `install.py` acts, and `outcome.py` waits.
+- The supervisor: `program.py` starts it, `supervisor.py` stands by, `term.py` holds the role, and
+  `custody.py` holds the work lock. They reach the members only through `group.py`.
+- The members: `monitor.py` starts and watches them, `removal.py` stops them, and `members.py` says whether
+  one is still here. `upkeep.py` repeats `inspection.py`.
+
+To add a kind of member:
+
+- If systemd has a unit for it, add it to `UnitKind` and `kind_of` in `definition.py`, and let `unit_named` in
+  `tie.py` accept its name. mypy then names each `match` that needs a case: the check of `add`, the flaws, the
+  drop-in, the proof that it is gone, and its removal. `is_mount` marks what is particular to disks.
+- Otherwise follow the addresses: a field of `Definition` and an option of `Line`, a keeper in `Members`, its
+  start in `Group`, its end in `Removal._sweep`, and a line in `last_resort.sh`.
+"""

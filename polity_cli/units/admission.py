@@ -4,6 +4,7 @@ import os
 import shutil
 import sys
 from collections.abc import Collection, Mapping, Sequence
+from typing import assert_never
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
@@ -19,7 +20,7 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units import address_conflicts, disks, inspection, rivals, watchdog
 from polity_cli.units.addresses import addresses_of
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, Fence, UnitKind, is_mount, kind_of
 from polity_cli.units.members import has_lost_its_daemon
 from polity_cli.units.mounts import is_of_the_system
 from polity_cli.units.term import SHORTEST_LEASE_S
@@ -53,15 +54,23 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
 
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
     """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
-    for unit in definition.mounts:
-        _check_shareable(states[unit]["Where"], state_dir)
-    for unit in definition.services:
-        _check_service(unit, states[unit])
+    for unit in sorted(definition.units, key=is_mount, reverse=True):  # a wrong disk matters most
+        _check_unit(unit, states[unit], state_dir)
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
     _check_order(definition.units)
     if definition.addresses:
         _check_addresses(definition)
+
+
+def _check_unit(unit: str, state: State, state_dir: str) -> None:
+    match kind_of(unit):
+        case UnitKind.MOUNT:
+            _check_shareable(state["Where"], state_dir)
+        case UnitKind.SERVICE:
+            _check_service(unit, state)
+        case unknown:
+            assert_never(unknown)
 
 
 def _check_shareable(point: str, state_dir: str) -> None:

@@ -1,6 +1,6 @@
 """What `polity service add` has tied to a role, and the time limits that follow from its fence."""
 
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from math import ceil, inf
 from typing import NamedTuple
 
@@ -13,6 +13,22 @@ class Fence(StrEnum):
     WATCHDOG = "watchdog"
     MANUAL = "manual"
     NONE = "none"
+
+
+class UnitKind(Enum):
+    """The kinds of member that are units. The package's docstring says how to add one."""
+
+    SERVICE = auto()
+    """Also any follower that is no mount, such as a socket."""
+    MOUNT = auto()
+
+
+def kind_of(unit: str) -> UnitKind:
+    return UnitKind.MOUNT if unit.endswith(".mount") else UnitKind.SERVICE
+
+
+def is_mount(unit: str) -> bool:
+    return kind_of(unit) is UnitKind.MOUNT
 
 
 class Definition(NamedTuple):
@@ -34,7 +50,7 @@ class Definition(NamedTuple):
 
     @property
     def services(self) -> list[str]:
-        return [unit for unit in self.units if not is_mount(unit)]
+        return [unit for unit in self.units if kind_of(unit) is UnitKind.SERVICE]
 
     @property
     def before_mounts(self) -> list[str]:
@@ -66,10 +82,6 @@ class Definition(NamedTuple):
     def patience_s(self) -> float:
         """How long a stop may take with a quorum, unless the tie is plain."""
         return inf if self.stop_timeout_s is None else self.stop_timeout_s
-
-
-def is_mount(unit: str) -> bool:
-    return unit.endswith(".mount")
 
 
 def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:

@@ -8,6 +8,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from typing import assert_never
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
@@ -16,7 +17,7 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units import cgroup, disks, watchdog
 from polity_cli.units.containers import Container, uses_engine
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, Fence, UnitKind, is_mount, kind_of
 from polity_cli.units.members import sockets_of
 from polity_cli.units.mounts import Mount
 from polity_cli.units.tie import Tie, unit_named
@@ -64,9 +65,13 @@ def look(units: Sequence[str]) -> dict[str, State]:
 
 def companions_of(state: State) -> list[str]:
     """Return the units that need the permit of this member too: its sockets, or the checks of its disk."""
-    if is_mount(state["Id"]):
-        return [name for name in _related(state, "Requires", "Wants") if name.startswith(_DISK_WRITERS)]
-    return sockets_of(state)
+    match kind_of(state["Id"]):
+        case UnitKind.MOUNT:
+            return [name for name in _related(state, "Requires", "Wants") if name.startswith(_DISK_WRITERS)]
+        case UnitKind.SERVICE:
+            return sockets_of(state)
+        case unknown:
+            assert_never(unknown)
 
 
 def _related(state: State, *relations: str) -> list[str]:
@@ -134,12 +139,24 @@ def _missing_files(definition: Definition, states: Mapping[str, State]) -> Itera
 
 def _file_needed_by(state: State) -> str:
     """Return a mount's device or a service's program; "" if the start itself may provide that."""
-    if is_mount(state["Id"]):
-        needed = set(_related(state, "Requires", "Wants")) - set(companions_of(state))
-        if any(name.endswith(".service") for name in needed) or not state["FragmentPath"]:
-            return ""
-        source = disks.source_of(state["Id"])
-        return source if source.startswith("/dev/") else ""
+    match kind_of(state["Id"]):
+        case UnitKind.MOUNT:
+            return _device_of(state)
+        case UnitKind.SERVICE:
+            return _program_of(state)
+        case unknown:
+            assert_never(unknown)
+
+
+def _device_of(state: State) -> str:
+    needed = set(_related(state, "Requires", "Wants")) - set(companions_of(state))
+    if any(name.endswith(".service") for name in needed) or not state["FragmentPath"]:
+        return ""
+    source = disks.source_of(state["Id"])
+    return source if source.startswith("/dev/") else ""
+
+
+def _program_of(state: State) -> str:
     if state["RootDirectory"] or state["RootImage"]:
         return ""
     program = re.match(r"\{ path=(/.*?) ; ", state["ExecStartPre"] or state["ExecStart"])
@@ -152,11 +169,14 @@ def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Ite
         if flaw := _flaw_of_file(unit, state):
             yield flaw
             continue
-        if is_mount(unit):
-            yield from _flaws_of_mount(unit, state)
-            yield from _other_mounts_of_device(unit, states)
-        else:
-            yield from _flaws_of_service(unit, state)
+        match kind_of(unit):
+            case UnitKind.MOUNT:
+                yield from _flaws_of_mount(unit, state)
+                yield from _other_mounts_of_device(unit, states)
+            case UnitKind.SERVICE:
+                yield from _flaws_of_service(unit, state)
+            case unknown:
+                assert_never(unknown)
         if not definition.is_plain:
             yield from _revivals(state)
         yield from _later_drop_ins(state)

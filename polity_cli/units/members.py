@@ -8,16 +8,16 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
+from typing import assert_never
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
-from polity_cli.system.systemd import State
-from polity_cli.system.systemd import is_down as is_down
+from polity_cli.system.systemd import State, is_down
 from polity_cli.units import cgroup, stop_commands
 from polity_cli.units.address_keeper import AddressKeeper
 from polity_cli.units.addresses import addresses_of
 from polity_cli.units.containers import Container
-from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.definition import Definition, UnitKind, is_mount, kind_of
 from polity_cli.units.mounts import Mount
 from polity_cli.units.tie import Tie
 
@@ -90,15 +90,21 @@ class Members:
     def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
         """Return what shows that a unit is still here; "" if nothing does. Silence counts as here."""
         try:
-            if is_mount(name) and (found := self.mount(name).presence(is_thorough=is_thorough)):
-                return found
-            if not is_down(state):
-                return f"{name} is {state['ActiveState']}"
-            if left := self.processes_of(name):
-                return f"{name} has left {processes.describe(left)}"
-            return container.presence() if (container := Container.of(state)) else ""
+            match kind_of(name):
+                case UnitKind.MOUNT:
+                    return self.mount(name).presence(is_thorough=is_thorough) or _activity(name, state)
+                case UnitKind.SERVICE:
+                    return _activity(name, state) or self._remains_of_service(name, state)
+                case unknown:
+                    assert_never(unknown)
         except (Unfit, OSError) as error:
             return f"{UNCHECKED} {name}: {error}"
+
+    def _remains_of_service(self, name: str, state: State) -> str:
+        if left := self.processes_of(name):
+            return f"{name} has left {processes.describe(left)}"
+        container = Container.of(state)
+        return container.presence() if container else ""
 
     def processes_of(self, name: str) -> set[int]:
         return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
@@ -146,6 +152,11 @@ class Members:
         if failed := [name for name in own & states.keys() if states[name]["ActiveState"] == "failed"]:
             with suppress(Unfit):
                 systemd.systemctl("reset-failed", "--", *failed)
+
+
+def _activity(name: str, state: State) -> str:
+    """Return what systemd says of a unit that is not down, or ""."""
+    return "" if is_down(state) else f"{name} is {state['ActiveState']}"
 
 
 def _control_groups(states: dict[str, State]) -> dict[str, str]:

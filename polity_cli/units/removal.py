@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from time import monotonic
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
 from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
@@ -21,7 +21,7 @@ from polity_cli.system.systemd import State, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units import stop_commands
 from polity_cli.units.containers import Container
-from polity_cli.units.definition import is_mount
+from polity_cli.units.definition import UnitKind, is_mount, kind_of
 from polity_cli.units.members import UNCHECKED, Members
 from polity_cli.units.observer import pause_since
 from polity_cli.units.states import was_main_killed
@@ -172,7 +172,13 @@ class Removal:
 
     def _remove(self, name: str, state: State) -> str:
         """Take the next step towards the end of a unit. Returns what is left of it."""
-        return self._remove_mount(name, state) if is_mount(name) else self._remove_service(name, state)
+        match kind_of(name):
+            case UnitKind.MOUNT:
+                return self._remove_mount(name, state)
+            case UnitKind.SERVICE:
+                return self._remove_service(name, state)
+            case unknown:
+                assert_never(unknown)
 
     def _remove_mount(self, name: str, state: State) -> str:
         left = self._members.presence(name, state)  # first, because it notes what is mounted

@@ -3,13 +3,14 @@
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import assert_never
 
 from polity_cli.run.job import Bounds
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import command_line, script_line
 from polity_cli.units import cgroup, watchdog, watchdog_owner
 from polity_cli.units.containers import Container
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, Fence, UnitKind, kind_of
 from polity_cli.units.members import sockets_of
 from polity_cli.units.tie import Line, Tie
 
@@ -18,6 +19,7 @@ _LAST_RESORT = Path(__file__).with_name("last_resort.sh").read_text(encoding="ut
 
 
 def supervisor(tie: Tie, command: Sequence[str], members: Iterable[State]) -> str:
+    """Return the unit of the supervisor, which runs `command`."""
     line = Line.of(command)
     definition = line.definition(default_role=tie.stem)
     bounds = Bounds.of_lease(int(line.values("lease")[-1]))
@@ -79,9 +81,17 @@ def guard(tie: Tie, definition: Definition, unit: str) -> str:
 
 def member(tie: Tie, definition: Definition, unit: str, state: State) -> str:
     """Return the drop-in of a named unit."""
+    match kind_of(unit):
+        case UnitKind.MOUNT:
+            return guard(tie, definition, unit) + "StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
+        case UnitKind.SERVICE:
+            return _service(tie, definition, unit, state)
+        case unknown:
+            assert_never(unknown)
+
+
+def _service(tie: Tie, definition: Definition, unit: str, state: State) -> str:
     text = guard(tie, definition, unit)
-    if is_mount(unit):
-        return f"{text}StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
     for earlier in definition.units[: definition.units.index(unit)]:
         text += f"After={earlier}\n"
     for socket in sockets_of(state):
@@ -117,6 +127,7 @@ ExecCondition={command_line(words)} %n
 
 
 def owner() -> str:
+    """Return the unit of `watchdog_owner.py`."""
     return f"""[Unit]
 Description=polity: owns the watchdog device for --fence watchdog
 # While this node works under that fence, a stop of this unit resets the machine.
