@@ -19,7 +19,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, is_down
 from polity_cli.units.tie import Tie
 
 LIMIT_S = 30.0
@@ -69,7 +69,7 @@ def gap_in(states: Mapping[str, State]) -> str:
     """Return which unit runs without an earlier member, such as a database without its disk; or ""."""
     missing = ""
     for unit, state in states.items():
-        if state["ActiveState"] in ("inactive", "failed"):
+        if is_down(state):
             missing = missing or unit
         elif missing:
             return f"{unit} runs without {missing}"

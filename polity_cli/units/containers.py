@@ -12,11 +12,10 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.states import is_up
 
-_NAME = r"(\w[\w.-]*)(?= |$)"
-_START = re.compile(
-    r"((?:/\S*/)?(?:docker|podman)) (?:container )?"
-    rf"(?:run (?:.*? )??--name[= ]{_NAME}|start (?:-\S+ )*{_NAME}(?: -\S+)*$)"
-)
+_NAME = r"\w[\w.-]*(?= |$)"
+_RUN_NEW = rf"run (?:.*? )??--name[= ](?P<new>{_NAME})"
+_START_EXISTING = rf"start (?:-\S+ )*(?P<existing>{_NAME})(?: -\S+)*$"
+_START = re.compile(rf"(?P<engine>(?:/\S*/)?(?:docker|podman)) (?:container )?(?:{_RUN_NEW}|{_START_EXISTING})")
 _ENGINE = re.compile(r"\b(docker|podman)\b")
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
@@ -45,9 +44,11 @@ class Container(NamedTuple):
         found = _START.search(lines[0]) if len(lines) == 1 else None
         if found is None or _START.search(lines[0], found.end()):
             return None
-        is_rootless = found[1].endswith("podman") and state["User"] not in ("", "root")
+        is_rootless = found["engine"].endswith("podman") and state["User"] not in ("", "root")
         is_elsewhere = _OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
-        return None if is_rootless or is_elsewhere else Container(found[1], found[2] or found[3])
+        if is_rootless or is_elsewhere:
+            return None
+        return Container(found["engine"], found["new"] or found["existing"])
 
     def is_all_that_ends(self, line: str) -> bool:
         """Return whether a command does nothing but end this container."""
@@ -55,7 +56,7 @@ class Container(NamedTuple):
         return bool(re.fullmatch(ends, line))
 
     def presence(self) -> str:
-        """Returns "" if the container does not run. Raises Unfit if the engine does not tell."""
+        """Return the container's status in words; "" if it does not run. Raises Unfit if that is unknown."""
         status = self._inspect("State.Status")
         if status in _ENDING and self._has_no_process():
             return ""
@@ -147,7 +148,7 @@ def _detaches(state: State) -> bool:
     for command in systemd.commands_in(state["ExecStart"]):
         if found := _START.search(command.line):
             words = command.line[found.start() :]
-            is_run = found[2] is not None
+            is_run = found["new"] is not None
             return bool(_DETACHES.search(words)) if is_run else not _ATTACHES.search(words)
     return False
 

@@ -39,7 +39,10 @@ _PINNED_LIFETIME_S = 600.0
 
 
 class Custody:
-    """`timeout_s` is that of the watchdog device, or 0 if this node must not be reset."""
+    """Holds the work lock for one term or one stop.
+
+    `timeout_s` is that of the watchdog device, or 0 if this node must not be reset.
+    """
 
     def __init__(self, node: Node, timeout_s: int) -> None:
         self.timeout_s = timeout_s
@@ -143,7 +146,8 @@ class Custody:
 
     def _pin(self) -> None:
         self.holder.is_pinned = True
-        self._timers_s = self._addresses_due_s = -inf
+        self._timers_s = -inf
+        self._addresses_due_s = -inf
         self._node.watchdog.disarm()
 
     def _unpin(self) -> None:

@@ -40,7 +40,11 @@ class Layer(NamedTuple):
 
 def source_of(unit: str) -> str:
     """Read What= from a mount's files, with a path in place of LABEL= and the like. Raises Unfit."""
-    what = dict(systemd.settings(unit, "Mount")).get("What", "")
+    return path_of(dict(systemd.settings(unit, "Mount")).get("What", ""))
+
+
+def path_of(what: str) -> str:
+    """Return udev's path for LABEL=data and the like, and any other source as it is."""
     if tag := re.fullmatch(r'((?:PART)?(?:UUID|LABEL))="?(.*?)"?', what):
         return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
     return what

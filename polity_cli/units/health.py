@@ -17,7 +17,10 @@ from polity_cli.wire.report import Phase
 
 
 class Health:
-    """`is_up` says that the members were up under the program that this one has replaced. Raises OSError."""
+    """Starts the members at once. Raises OSError.
+
+    `is_up` says that they were up under the program that this one has replaced.
+    """
 
     def __init__(self, node: Node, holder: Holder, environment: Mapping[str, str], *, is_up: bool) -> None:
         self.was_stopped = False

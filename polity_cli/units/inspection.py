@@ -20,6 +20,7 @@ from polity_cli.units.containers import Container, uses_engine
 from polity_cli.units.definition import Definition, Fence, UnitKind, is_mount, kind_of
 from polity_cli.units.members import sockets_of
 from polity_cli.units.mounts import Mount
+from polity_cli.units.states import is_task
 from polity_cli.units.tie import Tie, unit_named
 from polity_cli.wire.ties import Effect, Flaw
 
@@ -238,7 +239,7 @@ def _flaws_of_service(unit: str, state: State) -> Iterator[Flaw]:
         where = f"`systemctl cat {shell_word(unit)}` shows where"
         hint = f"{where}. Remove a role.conf, and run `systemctl daemon-reload`"
         yield Flaw(Effect.DOUBTFUL, f"{unit} runs under a role already", hint)
-    if state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes":
+    if is_task(state):
         hint = "schedule it with `polity job add` instead"
         yield Flaw(Effect.UNFIT, f"{unit} is a job, which ends by itself", hint)
     if "yes" in (state["RefuseManualStart"], state["RefuseManualStop"]):

@@ -9,7 +9,7 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
-from polity_cli.units import cgroup, mount_table
+from polity_cli.units import cgroup, disks, mount_table
 from polity_cli.units.mount_table import Entry, Namespace, is_within
 
 _SYSTEM = re.compile(r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?")
@@ -36,9 +36,7 @@ class Mount:
         """Read the unit's files: for an active bind mount, systemd shows the disk below it. Raises Unfit."""
         settings = dict(systemd.settings(unit, "Mount"))
         point = systemd.show([unit], ["Where"])[0]["Where"]
-        what = settings.get("What", "")
-        if tag := re.fullmatch(r'((?:PART)?(?:UUID|LABEL))="?(.*?)"?', what):
-            what = f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
+        what = disks.path_of(settings.get("What", ""))
         if not what.startswith("/dev/"):
             is_bind = not {"bind", "rbind"}.isdisjoint(settings.get("Options", "").split(","))
             return Mount(point) if is_bind else Mount(point, source=what)

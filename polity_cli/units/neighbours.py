@@ -11,6 +11,7 @@ from polity_cli.units import disks
 from polity_cli.units.containers import Container
 from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.mounts import Mount, is_of_the_system
+from polity_cli.units.states import is_task
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
@@ -55,7 +56,7 @@ def _needed_units(
                 "disk, this can destroy it",
                 f"for a shared disk, run {_add_line(units, _with_fence(definition, options))}",
             )
-        elif state["Type"] == "oneshot" and not _is_job(state) and not name.startswith("systemd-"):
+        elif state["Type"] == "oneshot" and not is_task(state) and not name.startswith("systemd-"):
             yield Advice(
                 f"{member} needs {name}, whose work stays when the role moves",
                 f"if that work belongs on one node, run {_add_line(units, options)}",
@@ -70,12 +71,12 @@ def _dependent_units(
         started.update(_related(state, _NEEDS))
     only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
     for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
-        if _is_job(state) and name not in moving:
+        if is_task(state) and name not in moving:
             yield Advice(
                 f"{name} needs {member}, but also runs on a standby",
                 f"give it BindsTo= and After= on {member}",
             )
-        elif not _is_job(state) and name.endswith((".service", ".mount")):
+        elif not is_task(state) and name.endswith((".service", ".mount")):
             yield Advice(
                 f"{name} needs {member} and stops with it, but does not start on the next holder",
                 f"to move it too, run {_add_line([*definition.units, name], options)}",
@@ -96,10 +97,6 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
                     f"if the nodes share it, name {layer.kind.sample}@{layer.name} before the mount. See "
                     '"LVM and LUKS" in docs/services.md',
                 )
-
-
-def _is_job(state: State) -> bool:
-    return state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes"
 
 
 def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:

@@ -26,8 +26,10 @@ from polity_cli.units.members import UNCHECKED, Members
 from polity_cli.units.observer import pause_since
 from polity_cli.units.states import was_main_killed
 
-_FIRST_RETRY_S, _LONGEST_RETRY_S = 0.1, 5.0
-"""Killed processes need a moment to let go of a mount. A blocked role goes on soon after a repair."""
+_FIRST_RETRY_S = 0.1
+"""Killed processes need a moment to let go of a mount."""
+_LONGEST_RETRY_S = 5.0
+"""A blocked role goes on soon after a repair."""
 _BUSY_LOOK_S = 0.2
 """The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
 _STUCK_S = 2 * _LONGEST_RETRY_S
@@ -43,8 +45,9 @@ class _Attempt(NamedTuple):
 
 
 class Removal:
-    """`left` says what is still here. The permit must be gone, or a member could start again.
+    """One stop of all members, which begins at once. The permit must be gone, or a member could start again.
 
+    `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
     """
 
@@ -190,7 +193,7 @@ class Removal:
         return left
 
     def _remove_service(self, name: str, state: State) -> str:
-        """Also serves for sockets, and followers of other types."""
+        """Take the next step for a service, a socket, or a follower of another type."""
         self._ask_systemd(name, state)
         left = self._members.presence(name, state)
         if not left:
@@ -241,9 +244,15 @@ class Removal:
         was_repeated = stop is not None and stop.number > 1
         has_failed = is_down(state) or (was_repeated and state["Result"] != "success")
         if has_failed or self._is_hurried:
-            is_late = self._is_killed or monotonic() > self._termed_s.setdefault(name, monotonic()) + _TERM_S
-            number = signal.SIGKILL if is_late else signal.SIGTERM
+            number = self._signal_for_users(name)
             self._try(name, f"evict {number}", partial(self._members.mount(name).evict, number))
+
+    def _signal_for_users(self, mount: str) -> signal.Signals:
+        """Return TERM at first, and KILL once the users of a mount have had their time."""
+        if self._is_killed:
+            return signal.SIGKILL
+        termed_s = self._termed_s.setdefault(mount, monotonic())
+        return signal.SIGKILL if monotonic() > termed_s + _TERM_S else signal.SIGTERM
 
     def _settle_debt(self, name: str, state: State) -> str:
         """Repeat the stop commands that have not succeeded. Returns what is still owed."""

@@ -47,19 +47,26 @@ class RoleKeeper:
         self.renewals.confirmer.start()
 
     def step(self) -> Order:
-        if self._regaining is not None and self._regaining.done():
-            tenure = self._regaining.result()
-            self._regaining = None
-            if tenure is not None and not self._closed.is_set():
-                logger.info("%s takes %s back, because its work is pinned", tenure.holder, self.held.job.role)
-                self.renewals = self.renewals.continued_in(tenure)
+        """Take the latest answers, and return whether the work may go on."""
+        self._finish_regaining()
         order = self.renewals.step()
-        other = self.renewals.other_tenure
-        if other and not other.is_paused and self.holder.is_pinned and order is Order.GO_ON:
-            self._regaining = self._regaining or self._node.in_background(
-                "regain", partial(self._regain, other)
-            )
+        if order is Order.GO_ON and self.holder.is_pinned:
+            self._begin_regaining()
         return order
+
+    def _begin_regaining(self) -> None:
+        other = self.renewals.other_tenure
+        if other and not other.is_paused and self._regaining is None:
+            self._regaining = self._node.in_background("regain", partial(self._regain, other))
+
+    def _finish_regaining(self) -> None:
+        if self._regaining is None or not self._regaining.done():
+            return
+        tenure = self._regaining.result()
+        self._regaining = None
+        if tenure is not None and not self._closed.is_set():
+            logger.info("%s takes %s back, because its work is pinned", tenure.holder, self.held.job.role)
+            self.renewals = self.renewals.continued_in(tenure)
 
     def close(self) -> None:
         self._closed.set()

@@ -150,7 +150,7 @@ class Supervisor(Frontend, Work):
     # Standing by
 
     def _wait_until_fit(self) -> bool:
-        """Returns False if the supervisor must end."""
+        """Wait until the node could start the members. Returns False if the supervisor must end."""
         while not self._node.ending.is_set():
             self._obey(Inheritance())
             try:
@@ -180,7 +180,7 @@ class Supervisor(Frontend, Work):
         return self._run
 
     def _stand_by(self, watch: Callable[[Stop], None]) -> None:
-        """Return when a term is over, or when `watch` returns before a term has begun."""
+        """Stand by, and work for one term. If `watch` returns before a term has begun, so does this."""
         with closing(self._new_run()) as run:
             self._node.in_background("patrol", partial(_stop_after, watch, self.stop, self._patrolled))
             try:
@@ -194,7 +194,7 @@ class Supervisor(Frontend, Work):
         self._check_gone(ended)
 
     def _patrol(self, over: Stop) -> None:
-        """Return when this node must stand by no longer."""
+        """Watch over a standby, and return when it must stand by no longer."""
         group = self._node.group
         with suppress(Unfit):
             while not over.is_set():
@@ -207,6 +207,7 @@ class Supervisor(Frontend, Work):
                     return
 
     def check_may_stand(self, session: Session, job: Job) -> None:
+        """Raise Busy if a pin keeps this node from the seat."""
         name = lock_of(job.role)
         if self._kept_pin not in (None, name):
             raise Busy(f"another seat is pinned to {session.node}")
@@ -222,6 +223,7 @@ class Supervisor(Frontend, Work):
     # A term
 
     def run(self, held: HeldRole) -> Ended:
+        """Take the work lock, or inherit it, and run the members until the term is over."""
         node = self._node
         holding = self._holding
         try:
@@ -289,6 +291,7 @@ class Supervisor(Frontend, Work):
     # Without a term
 
     def _end_members(self) -> None:
+        """Stop what is here without a term. Raises Unfit if the supervisor must end before that is gone."""
         node = self._node
         claim = node.watchdog.claim
         custody = Custody(node, claim.timeout_s if claim else 0)
@@ -314,7 +317,7 @@ class Supervisor(Frontend, Work):
         return False
 
     def _wait_for_start(self) -> None:
-        """After `systemctl stop`, the members stay stopped on this node until one is asked to start."""
+        """Wait until a member is asked to start. After `systemctl stop`, the node does not stand by."""
         node = self._node
         text = f"{node.definition.text} {WAS_STOPPED}"
         self._bulletin.show(text)
@@ -374,6 +377,7 @@ class Supervisor(Frontend, Work):
 
 
 def _stop_after(watch: Callable[[Stop], None], standing_by: Stop, over: Stop) -> None:
+    """Call `watch`, and end the standing by if it returns before a term has set `over`."""
     watch(over)
     if not over.is_set():
         standing_by.set()

@@ -15,7 +15,7 @@ Between steps 2 and 3 the work may be pinned (`run/pins.py`), and the supervisor
 import signal
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing, nullcontext, suppress
+from contextlib import closing, suppress
 from functools import partial
 from math import inf
 from time import time
@@ -53,7 +53,7 @@ _ADDRESSES_S = 0.02
 
 
 class Term:
-    """Any exception must end this process, so that systemd ends the units."""
+    """Takes the five steps once. Any exception must end this process, so that systemd ends the units."""
 
     def __init__(
         self, held: HeldRole, node: Node, custody: Custody, bulletin: Bulletin, *, is_inherited: bool
@@ -127,7 +127,7 @@ class Term:
     # While the members run
 
     def _work(self) -> None:
-        """Returns when the members must stop. Raises Unfit, OSError."""
+        """Start the members, and watch them until they must stop. Raises Unfit, OSError."""
         node = self._node
         holder = self._holder
         if not self._is_armed:
@@ -176,10 +176,15 @@ class Term:
 
     def _expect_life(self) -> None:
         """Set systemd's watchdog. Nothing starts without it. Later, the old time stands after an error."""
-        if not self._is_life_expected:
-            with suppress(OSError) if self._expected_s < inf else nullcontext():
-                self._node.expect_life_by(self._expires_s)
-                self._expected_s = self._expires_s
+        if self._is_life_expected:
+            return
+        try:
+            self._node.expect_life_by(self._expires_s)
+        except OSError:
+            if self._expected_s == inf:
+                raise
+        else:
+            self._expected_s = self._expires_s
 
     def _wake_s(self) -> float:
         wake_s = min(self._holder.wake_s, self._custody.wake_s)

@@ -50,7 +50,7 @@ def _mount_hint(path: str) -> str:
 
 
 def unit_named(name: str) -> str:
-    """The whole name of a unit as a user types it. Raises BadInput."""
+    """Return the whole name of a unit that a user has typed. Raises BadInput."""
     unit = name if name.endswith((".service", ".mount")) else f"{name}.service"
     if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
         hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` has the names"
@@ -128,18 +128,18 @@ class Tie(NamedTuple):
 
     @staticmethod
     def of(name: str) -> "Tie":
-        """The tie that is named after this unit. Raises BadInput."""
+        """Return the tie that is named after this unit. Raises BadInput."""
         return Tie(f"{unit_named(name).removesuffix('.service')}.service")
 
     @staticmethod
     def named_after(definition: Definition) -> "Tie":
-        """Its last service names a tie, or else its last mount, or else its first address."""
+        """Return a new tie, named after its last service, or else its last mount or its first address."""
         units = definition.services or definition.mounts
         return Tie.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
     def all() -> list["Tie"]:
-        """The ties of this machine."""
+        """Return the ties of this machine."""
         names = sorted(os.listdir(FOLDER)) if os.path.isdir(FOLDER) else []
         own = (name for name in names if name.startswith(_SUPERVISOR) and name.endswith(".service"))
         return [Tie(name.removeprefix(_SUPERVISOR)) for name in own]
@@ -158,30 +158,35 @@ class Tie(NamedTuple):
 
     @property
     def runtime_folder(self) -> str:
-        """systemd removes it when the supervisor ends. In RuntimeDirectory=, : and \\ have meanings."""
-        return "/run/polity-service/" + re.sub(r"^\.|[:\\]", lambda odd: f"+{ord(odd[0]):x}", self.stem)
+        """The folder of the permit and the like, which systemd removes when the supervisor ends."""
+        # In RuntimeDirectory=, a colon and a backslash have meanings.
+        name = re.sub(r"^\.|[:\\]", lambda odd: f"+{ord(odd[0]):x}", self.stem)
+        return f"/run/polity-service/{name}"
 
     @property
     def permit(self) -> str:
         return f"{self.runtime_folder}/permit"
 
     def turn(self, number: int) -> str:
-        """Exists once the earlier units are up. Otherwise apt could start a service on an empty folder."""
+        """Return the file that a unit needs beside the permit, and gets once the earlier units are up.
+
+        Otherwise apt could start a service on an empty folder.
+        """
         return f"{self.runtime_folder}/turn-{number}"
 
     @property
     def members_file(self) -> str:
-        """Names the units that must end if the supervisor dies."""
+        """The file that names the units that must end if the supervisor dies."""
         return f"{self.runtime_folder}/units"
 
     @property
     def unblock_file(self) -> str:
-        """Tells the supervisor of `polity service unblock` on its own node."""
+        """The file that tells the supervisor of `polity service unblock` on its own node."""
         return f"{self.runtime_folder}/unblock"
 
     @property
     def stray_file(self) -> str:
-        """Says what the supervisor has last found on its node without the role."""
+        """The file that says what the supervisor has last found on its node without the role."""
         return f"{self.runtime_folder}/stray"
 
     def command(self) -> list[str]:

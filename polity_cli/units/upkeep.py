@@ -25,7 +25,7 @@ _PAUSE_S = 1.0
 
 
 class Upkeep:
-    """The simulation replaces this class."""
+    """Keeps the latest findings about a tie. The simulation replaces this class."""
 
     def __init__(self, tie: Tie, definition: Definition) -> None:
         self._tie = tie

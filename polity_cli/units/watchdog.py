@@ -23,39 +23,42 @@ _OTHER_DEVICE = (
     "give the machine another device (QEMU: i6300esb), or load the module softdog. If a trial shows that "
     "this one works, name it as watchdog_device in polity.toml; see `polity service test-fence --help`"
 )
+_SWITCH_DEVICE = "when it suits you, drain the node, and run `polity service reload` there"
 _ANSWER_S = 1.0
 """The owner answers from memory, and at a high priority."""
 
 
 class Watchdog:
+    """The claim of the tie with this name. The simulation replaces this class."""
+
     def __init__(self, name: str) -> None:
         self._path = f"{FOLDER}/{name}.claim"
 
     @property
     def claim(self) -> Claim | None:
-        """An earlier supervisor may have left a claim."""
+        """The claim in force, which an earlier supervisor may have left."""
         return read_claim(self._path)
 
     def timeout_s(self) -> int:
-        """The time-out of the device. Raises Unfit without a usable device."""
+        """Return the time-out of the device. Raises Unfit without a usable device."""
         answer = _ask()
         if answer.error:
             raise unusable(answer.error)
         return answer.timeout_s
 
     def arm(self, claim: Claim) -> None:
-        """Return when the device is armed. Raises Unfit, OSError."""
+        """Make a claim, and wait until the device is armed. Raises Unfit, OSError."""
         self.extend(claim)
         answer = _ask()
         if not answer.is_armed:
             raise unusable(answer.error)
 
     def extend(self, claim: Claim) -> None:
-        """Raises OSError."""
+        """Write the claim, which the owner reads before each feeding. Raises OSError."""
         files.replace(self._path, json.dumps(claim).encode(), 0o644)
 
     def disarm(self) -> None:
-        """The answer is awaited because a shutdown may kill the owner next."""
+        """Withdraw the claim, and wait for the owner's answer, because a shutdown may kill the owner next."""
         with suppress(FileNotFoundError):
             os.unlink(self._path)
             _ask()
@@ -98,11 +101,14 @@ def flaws() -> Iterator[Flaw]:
     usable = [found for found in watchdog_devices.listed() if not found.obstacle]
     # An owner of an earlier version takes the first device.
     used = usable[:1] if answer.device is None else [found for found in usable if found.path == answer.device]
+    has_better = any(not other.doubt and not other.is_active for other in usable)
     for device in used:
-        if device.doubt and not answer.error and configured_device() not in (device.path, device.identity):
-            switch = "when it suits you, drain the node, and run `polity service reload` there"
-            has_better = any(not other.doubt and not other.is_active for other in usable)
-            yield Flaw(Effect.DOUBTFUL, _doubt_of(device), switch if has_better else _OTHER_DEVICE)
+        if device.doubt and not answer.error and not _is_chosen(device):
+            yield Flaw(Effect.DOUBTFUL, _doubt_of(device), _SWITCH_DEVICE if has_better else _OTHER_DEVICE)
+
+
+def _is_chosen(device: Candidate) -> bool:
+    return configured_device() in (device.path, device.identity)
 
 
 def _doubt_of(device: Candidate) -> str:

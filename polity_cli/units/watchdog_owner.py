@@ -63,12 +63,10 @@ class Chooser:
         return self._candidates != earlier
 
     def open(self) -> Device:
-        """Raises OSError."""
+        """Open the first usable device. Raises OSError."""
         wanted = watchdog_devices.candidates(self._choice)
         if self._candidates is None:  # an earlier owner may have left its device armed
-            last = read(_LAST_DEVICE)
-            left = [found for found in watchdog_devices.listed() if found.path == last]
-            wanted = left or sorted(wanted, key=lambda found: not found.is_active)
+            wanted = _last_opened() or sorted(wanted, key=lambda found: not found.is_active)
         device = watchdog_devices.open_first(wanted, self._choice)
         self.opened = device.candidate
         with suppress(OSError):
@@ -76,8 +74,13 @@ class Chooser:
         return device
 
 
+def _last_opened() -> list[Candidate]:
+    path = read(_LAST_DEVICE)
+    return [found for found in watchdog_devices.listed() if found.path == path]
+
+
 class Owner:
-    """`timeout_s` is 0 without a usable device, and `error` then says why."""
+    """Follows the claims with the device. `timeout_s` is 0 without a usable one, and `error` says why."""
 
     def __init__(self, open_device: Callable[[], Device]) -> None:
         self.timeout_s = 0
@@ -95,7 +98,8 @@ class Owner:
             try:
                 self._device = self._open_device()
             except OSError as error:
-                self.timeout_s, self.error = 0, str(error.strerror)
+                self.timeout_s = 0
+                self.error = str(error.strerror)
                 return False
             self.timeout_s = self._device.timeout_s
         is_fitting = all(self.timeout_s <= claim.timeout_s for claim in claims)
@@ -110,7 +114,8 @@ class Owner:
 
 
 def read_claim(path: str) -> Claim | None:
-    return Claim(*json.loads(text)) if (text := read(path)) else None
+    text = read(path)
+    return Claim(*json.loads(text)) if text else None
 
 
 def claims() -> list[Claim]:
@@ -136,7 +141,8 @@ def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
             owner.timeout_s = 0  # so that the step tries the devices again
             owner.step([])
         if caller is not None:
-            answer = [is_armed, owner.timeout_s, owner.error, chooser.opened.path if chooser.opened else ""]
+            path = chooser.opened.path if chooser.opened else ""
+            answer = [is_armed, owner.timeout_s, owner.error, path]
             with caller, suppress(OSError):
                 caller.send(json.dumps(answer).encode(), socket.MSG_DONTWAIT)
         has_caller = select.select([listener], [], [], _FEED_S if current else None)[0]
