@@ -15,7 +15,9 @@ from polity_cli.units.states import is_up
 _NAME = r"\w[\w.-]*(?= |$)"
 _RUN_NEW = rf"run (?:.*? )??--name[= ](?P<new>{_NAME})"
 _START_EXISTING = rf"start (?:-\S+ )*(?P<existing>{_NAME})(?: -\S+)*$"
-_START = re.compile(rf"(?P<engine>(?:/\S*/)?(?:docker|podman)) (?:container )?(?:{_RUN_NEW}|{_START_EXISTING})")
+_START = re.compile(
+    rf"(?P<engine>(?:/\S*/)?(?:docker|podman)) (?:container )?(?:{_RUN_NEW}|{_START_EXISTING})"
+)
 _ENGINE = re.compile(r"\b(docker|podman)\b")
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"

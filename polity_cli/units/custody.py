@@ -48,6 +48,7 @@ class Custody:
         self.timeout_s = timeout_s
         self.bounds = fenced_bounds(node.job.bounds, timeout_s) if timeout_s else node.job.bounds
         self._node = node
+        self._role = node.job.role
         self._lapses = node.definition.fence != Fence.MANUAL
         self.lock = WorkLock(node.job, node.client, self.bounds, lapses=self._lapses)
         self._renewals: Renewals | None = None
@@ -101,6 +102,7 @@ class Custody:
     def arm(self) -> None:
         """Arm the watchdog device, if the fence has one. Raises Unfit, OSError."""
         if self.timeout_s:
+            logger.debug("%s: arms the watchdog device, whose time-out is %d s", self._role, self.timeout_s)
             self._node.watchdog.arm(self._claim())
 
     def hear(self) -> None:
@@ -109,7 +111,9 @@ class Custody:
         self.holder.take_notices()  # the role's holder says the same
         later = self.renewals.other_tenure
         if later is not None and not self.holder.lost:
-            logger.debug("the work lock continues in term %d; pinned: %s", later.term, later.is_pinned)
+            logger.debug(
+                "%s: follows its lock to term %d; pinned: %s", self._role, later.term, later.is_pinned
+            )
             self._renewals = self.renewals.continued_in(later)
 
     def _continues_in(self, tenure: Tenure) -> bool:
@@ -145,6 +149,7 @@ class Custody:
             self._unpin()
 
     def _pin(self) -> None:
+        logger.debug("%s: drops its deadline, because a quorum has shown the pin", self._role)
         self.holder.is_pinned = True
         self._timers_s = -inf
         self._addresses_due_s = -inf
@@ -158,6 +163,9 @@ class Custody:
             self._failed_arms += 1
             logger.error("the pin cannot end: %s", error, extra=occurrence(self._failed_arms))
         else:
+            logger.debug(
+                "%s: has a deadline again, because a quorum has shown the end of the pin", self._role
+            )
             self.holder.is_pinned = False
 
     def _keep_pinned_addresses(self, *, is_working: bool) -> None:
@@ -176,6 +184,7 @@ class Custody:
         """Propose a lock that can lapse, if that is due. All three timers must follow the deadline."""
         is_proposing = self._leasing is not None and not self._leasing.done()
         if self._lacks_lease and not is_proposing and self._node.group.are_addresses_kept:
+            logger.debug("%s: proposes a lock that can lapse, because all timers run again", self._role)
             self._leasing = self._node.in_background("lease", partial(self._propose_lease, self.renewals))
 
     def _propose_lease(self, renewals: Renewals) -> None:
@@ -206,6 +215,7 @@ class Custody:
         resuming: Future[HeldRole | None] | None = None
         reporting: Future[None] | None = None
         with closing(node.group.stop(is_sick=self.is_sick)) as removal, closing(limit):
+            logger.debug("%s: ends the members, with KILL in %.1f s", self._role, limit.kill_at_s - began_s)
             removal.gone.add_done_callback(node.waker.wake)
             while not removal.gone.done():
                 on_step()
@@ -248,6 +258,7 @@ class Custody:
             with suppress(Unfit, OSError):  # the earlier times stand
                 self.extend(is_working=False)
         if resuming is None and (self._renewals is None or self.holder.lost):
+            logger.debug("%s: tries to resume the work lock, because nothing renews it", self._role)
             return self._node.in_background("resume", partial(self._resume, removal, over))
         return resuming
 
@@ -273,6 +284,7 @@ class Custody:
             with suppress(PolityError):
                 held = self.lock.resume(over)
                 if held is None and self._renewals is not None and self.lock.was_unblocked(self.held, over):
+                    logger.debug("%s: forgives the stop commands, because of an unblock", self._role)
                     removal.forgive()
                 return held
             over.wait(RETRY_S)

@@ -11,6 +11,7 @@ from functools import partial
 from polity_cli.run.holder import Holder
 from polity_cli.run.process.checker import Checker
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.node import Node
 from polity_cli.wire.report import Phase
@@ -50,6 +51,7 @@ class Health:
         elif self._verdict.done() and self._verdict.result():
             holder.fail(self._verdict.result(), boottime_s())
         elif self._verdict.done():
+            logger.debug("%s: ends the term, because a person has stopped a member", self._node.job.role)
             self.was_stopped = True
             holder.stop(boottime_s())
         else:
@@ -78,6 +80,7 @@ class Health:
 
     def _keep_checking(self) -> None:
         if self._has_restarted:
+            logger.debug("%s: begins its checks anew, because a member has restarted", self._node.job.role)
             self._has_restarted = False
             self.close()  # a check that is under way would fail
             self._holder.restart_checks(boottime_s(), is_up=False)

@@ -89,10 +89,12 @@ class Monitor:
             try:
                 verdict = self._step()
             except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
-                logger.debug("cannot check the members: %s", error)
+                logger.debug("%s: judges nothing, because %s", self._members.definition.role, error)
                 verdict = None
             if verdict is not None and not self._is_left_alone():
-                logger.debug("%s counts as %s: %s", verdict.unit, verdict.ending.name, self._describe())
+                logger.debug(
+                    "%s: counts as %s, because %s", verdict.unit, verdict.ending.name, self._describe()
+                )
                 if not self._may_restart(verdict):
                     return self._explain(verdict)
                 self._restart(verdict)
@@ -267,6 +269,7 @@ class Monitor:
                 self._start("restart", unit)
                 self._judge_from_now(unit, before=state)
         elif is_up(state):
+            logger.debug("%s: needs no start, because it is %s", unit, state["SubState"])
             self._start_missing_followers(state)
             self._judge_from_now(unit, before=None)
         elif state["ActiveState"] == "activating":
@@ -311,7 +314,7 @@ class Monitor:
         with self._starting:
             if self._is_left_alone():
                 return
-            logger.debug("asking systemd to %s %s: %s", verb, name, self._describe())
+            logger.debug("%s: asks systemd for a %s, because %s", name, verb, self._describe())
             if name in self._units:
                 self._members.set_turn(name, may_start=True)
             systemd.systemctl(verb, "--no-block", "--", name)

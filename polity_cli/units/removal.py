@@ -57,6 +57,7 @@ class Removal:
         self._is_sick = is_sick
         self.left = f"{UNCHECKED} anything yet"
         self._members = members
+        self._role = members.definition.role
         self._is_hurried = False
         self._is_killed = False
         self._is_forgiven = False
@@ -90,6 +91,7 @@ class Removal:
     def hurry(self) -> None:
         """Wait no longer for units that depend on a member, and stop all services at once."""
         if not self._is_hurried:
+            logger.debug("%s: stops all at once, because time is short and %s", self._role, self.left)
             self._is_hurried = True
             self._wakeup.wake()
 
@@ -126,7 +128,7 @@ class Removal:
             if not left:
                 return True
             if left != self.left:
-                logger.debug("the stop goes on: %s", left)
+                logger.debug("%s: the stop goes on, because %s", self._role, left)
                 self._changed_s = monotonic()
                 self.left = left
             pause_s = pause_since(self._changed_s)
@@ -260,6 +262,8 @@ class Removal:
         debt = debt or self._debts.get(name)
         if debt is None:
             return ""
+        if name not in self._debts:
+            logger.debug("%s: owes %s=, because its result is %s", name, debt.keys[0], state["Result"])
         self._debts[name] = debt
         attempt = self._attempts.get((name, "undo"))
         if not self._is_forgiven:

@@ -57,6 +57,8 @@ class RoleKeeper:
     def _begin_regaining(self) -> None:
         other = self.renewals.other_tenure
         if other and not other.is_paused and self._regaining is None:
+            role = self.held.job.role
+            logger.debug("%s: asks for the role, because term %d has left the pinned work", role, other.term)
             self._regaining = self._node.in_background("regain", partial(self._regain, other))
 
     def _finish_regaining(self) -> None:

@@ -73,6 +73,7 @@ class _MovingLimit(StopLimit):
             ignorers = pins.lock_ignorers(session, role, unknown, deadline)
         self._respectful |= unknown.difference(ignorers)
         if ignorers:
-            logger.debug("the stop gets no more time: %s may ignore the work lock", ", ".join(ignorers))
+            logger.debug("%s: the stop gets no more time, because %s may ignore the lock", role, ignorers)
             return
+        logger.debug("%s: the stop gets more time, because all standbys respect the work lock", role)
         self.kill_at_s = max(self.kill_at_s, asked_s + held.job.bounds.longest_s)

@@ -57,6 +57,10 @@ class Supervisor(Frontend, Work):
         self._patrolled = Stop()
         """Ends the threads that watch over a node without a term."""
 
+    @property
+    def _role(self) -> str:
+        return self._node.job.role
+
     def serve(self, inherited: Inheritance | None = None, *, adopts: bool = False) -> None:
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
@@ -65,10 +69,13 @@ class Supervisor(Frontend, Work):
         with node.ending.waking(node.waker.wake), closing(self._bulletin.reporter):
             node.upkeep.begin(self._bulletin.reporter.on_findings, node.ending)
             if inherited is not None:
+                logger.debug("%s: carries on, because it has replaced an earlier program", self._role)
                 self._carry_on(inherited)
             elif adopts:
+                logger.debug("%s: tries to adopt, because `service add` has asked for that", self._role)
                 self._adopt()
             else:
+                logger.debug("%s: clears the node, because it begins without a term", self._role)
                 self._clear()
             self._bulletin.withdraw_earlier_note()
             while self._wait_until_fit():
@@ -155,6 +162,7 @@ class Supervisor(Frontend, Work):
             self._obey(Inheritance())
             try:
                 self._timeout_s = self._check_fit()
+                logger.debug("%s: stands by, because no member is here and the node is fit", self._role)
                 break
             except Unfit as error:
                 self._bulletin.show(f"{UNFIT}: {error}; {error.hint}", level=WARNING)
@@ -195,16 +203,27 @@ class Supervisor(Frontend, Work):
 
     def _patrol(self, over: Stop) -> None:
         """Watch over a standby, and return when it must stand by no longer."""
-        group = self._node.group
-        with suppress(Unfit):
-            while not over.is_set():
-                group.wait_for_change(over)
-                if over.is_set() or self._check_fit() != self._timeout_s or self._has_kept_pin_ended():
-                    return
-                stray = group.find_stray(over)
-                if stray and not over.is_set():
-                    self._report_stray(stray)
-                    return
+        while not over.is_set():
+            try:
+                self._node.group.wait_for_change(over)
+                why = "" if over.is_set() else self._why_not_stand_by(over)
+            except Unfit as error:
+                why = str(error)
+            if why:
+                logger.debug("%s: stops standing by, because %s", self._role, why)
+                return
+
+    def _why_not_stand_by(self, over: Stop) -> str:
+        """Return what has changed since this node began to stand by, or "". Raises Unfit."""
+        if self._check_fit() != self._timeout_s:
+            return "the time-out of the watchdog device has changed"
+        if self._has_kept_pin_ended():
+            return "the pin of its work lock has ended"
+        stray = self._node.group.find_stray(over)
+        if not stray or over.is_set():
+            return ""
+        self._report_stray(stray)
+        return stray
 
     def check_may_stand(self, session: Session, job: Job) -> None:
         """Raise Busy if a pin keeps this node from the seat."""
@@ -262,6 +281,7 @@ class Supervisor(Frontend, Work):
         if isinstance(lock, Ended):
             return lock
         if self._adoption is not None and not self._adoption.has_run_alone(lock):
+            logger.debug("%s: does not adopt, because another node has had the work lock since", self._role)
             term.role.close()
             return STOPPED
         custody.hold(lock)
@@ -282,6 +302,7 @@ class Supervisor(Frontend, Work):
             self._await_removal()
             return
         if term is None or not term.is_clear:
+            logger.debug("%s: clears the node, because no term has given the work lock back", self._role)
             self._clear()
         self._custody = None
         self._node.group.tidy_up()
@@ -295,6 +316,8 @@ class Supervisor(Frontend, Work):
         node = self._node
         claim = node.watchdog.claim
         custody = Custody(node, claim.timeout_s if claim else 0)
+        if claim:
+            logger.debug("%s: kills at once, because an earlier supervisor has armed the device", self._role)
         # With a claim, the earlier supervisor has died at work, and the reset is near.
         limit = StopLimit(boottime_s() + (0 if claim else node.job.bounds.longest_s))
         if not custody.end(limit, self._bulletin.on_blocked):
@@ -306,6 +329,8 @@ class Supervisor(Frontend, Work):
         """Free this node's locks, except a pinned one. No member may be here. Raises PolityError."""
         custody = self._custody or Custody(self._node, 0)
         self._kept_pin = custody.lock.clear(custody.last_words)
+        if self._kept_pin is not None:
+            logger.debug("%s: keeps the work lock without work, because it is pinned here", self._role)
         self._custody = None
 
     def _has_kept_pin_ended(self) -> bool:

@@ -78,20 +78,28 @@ class Term:
         self._reported_term = 0
         self._prolonging: Future[None] | None = None
 
+    @property
+    def _seat(self) -> str:
+        return self.role.held.job.role
+
     def take_lock(self, stop: Stop, on_wait: Callable[[str], None]) -> HeldRole | Ended:
         """Take step 1. Returns the lock, or how the term has ended."""
         node = self._node
         holder = self._holder
         over = Stop(stop)
         self.role.start()
-        take = partial(self._custody.lock.take, self.role.held.job.role, over, on_wait)
+        take = partial(self._custody.lock.take, self._seat, over, on_wait)
         taking = node.in_background("lock", take)
         while self.role.step() is Order.GO_ON and not taking.done():
             node.waker.sleep_until(holder.wake_s)
         over.set()
         lock = node.result_of(taking)
         if lock and not (holder.lost or stop.is_set()):
+            logger.debug(
+                "%s: may start, because it has the work lock (term %d)", self._seat, lock.tenure.term
+            )
             return lock
+        logger.debug("%s: starts nothing, because %s", self._seat, holder.lost or "it was asked to stop")
         self.role.close()
         if holder.lost:
             return Ended(ROLE_LOST, lost=holder.lost)
@@ -140,6 +148,7 @@ class Term:
                 health.step()
                 self._report(health.phase)
                 if node.ending.is_set():
+                    logger.debug("%s: stops the members, because the supervisor must end", self._seat)
                     holder.stop(boottime_s())
                 if not holder.is_stopping:
                     self._obey(health)
@@ -210,7 +219,7 @@ class Term:
     def _report_reason(self, lock: HeldRole) -> None:
         """Copy the pin's reason into the report, where `polity status` finds it without a quorum."""
         with suppress(PolityError), lock.session(QUERY_TIMEOUT_S, Stop()) as session:
-            pin = pins.pin_in(session, self.role.held.job.role, lock.tenure, Deadline(QUERY_TIMEOUT_S))
+            pin = pins.pin_in(session, self._seat, lock.tenure, Deadline(QUERY_TIMEOUT_S))
             if pin is not None and self._holder.is_pinned:
                 self._bulletin.reporter.describe(pin_reason=pin.reason)
 
@@ -234,9 +243,10 @@ class Term:
     def _stop_for(self, order: Replace | LetGo) -> None:
         """End the term. Raises PolityError if the work is pinned, or could not start again."""
         if self._holder.is_pinned:
-            raise pins.refusal(self.role.held.job.role, pins.Pin(self.role.held.node))
+            raise pins.refusal(self._seat, pins.Pin(self.role.held.node))
         if isinstance(order, Replace) and order.fence == Fence.WATCHDOG:
             self._node.watchdog.timeout_s()
+        logger.debug("%s: ends the term, because of the order %s", self._seat, type(order).__name__)
         self.stopped_for = order
         self._holder.stop(boottime_s())
 
@@ -282,6 +292,9 @@ class Term:
             return False
         short = [lease for lease in leases if not inheritance.has_time_for(order, lease)]
         if short and self._prolonging is None:
+            logger.debug(
+                "%s: prolongs its lease, because a new program needs %.1f s", self._seat, order.start_s
+            )
             self._prolonging = self._node.in_background("prolong", partial(_prolong, order, short))
         return not short
 
@@ -303,7 +316,12 @@ class Term:
         is_gone = custody.end(limit, partial(self._on_blocked, ended), self.role.step)
         if custody.has_killed:
             self._bulletin.reporter.describe(killed_at=int(time()))
-        if is_gone and not keeps_pin:
+        if not is_gone:
+            logger.debug("%s: keeps the work lock, because a member may still be here", self._seat)
+        elif keeps_pin:
+            logger.debug("%s: keeps the work lock, because it is pinned", self._seat)
+        else:
+            logger.debug("%s: gives the work lock back, because all members are gone", self._seat)
             self._give_lock_back()
         return self._with_cause(ended)._replace(may_run_on=not is_gone)
 
@@ -358,6 +376,7 @@ class Term:
         self._bulletin.on_blocked(left)
         self.role.close()
         if left and self._has_role:
+            logger.debug("%s: gives the role back early, because the stop is blocked: %s", self._seat, left)
             with suppress(PolityError):
                 self.role.held.give_back(released=False, reason=self._with_cause(ended).reason)
                 self._has_role = False

@@ -28,6 +28,8 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     db1, db2, _ = site.hosts
     install(site, "shop.service", SLEEPS)
     db1.install(f"{UNITS}/shop.service.d/own.conf", "[Service]\nNice=1\n")
+    debug = "[Service]\nEnvironment=POLITY_LOG_LEVEL=debug\n"
+    db1.install(f"{UNITS}/polity-service@shop.service.d/own.conf", debug)
     db1.do(f"{SERVICE}\n{JOB} -- printf '%s\\n' '$HOME' -- ''")
     before = (db1.do(FILES), db1.property("shop", "MainPID"))
     notes = db1.do("polity export 2>&1 >/run/shared/export")
@@ -39,6 +41,8 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     assert (db1.do(FILES), db1.property("shop", "MainPID")) == before
     assert units(db2) == units(db1)
     assert not differences(db1)
+    assert "shop: may start, because" in db1.log()
+    assert "!= 100%" not in db1.log(), "a check may have a secret"
 
     db2.do(f"{SERVICE} --restarts 1\n{JOB} -- true")
     wait_for(lambda: "--restarts unset on db1, but 1 on db2" in differences(db1), 30, "the warning")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.system.log import logger
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
 
@@ -90,3 +91,22 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
     incidents = [Incident(4.0 + 8 * turn, node, Care.REFENCE, ("manual",)) for turn, node in enumerate(nodes)]
     done = play(Script(tuple(incidents), stops_s=(2.0,)))
     assert (done.replacements, [node for node, _ in done.starts]) == (2, ["n0", "n0"])
+
+
+def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):
+    lines = []
+    monkeypatch.setattr(logger, "debug", lambda text, *values, **_: lines.append(text % values))
+    incidents = (PIN, Incident(7.0, "n0", Care.UNPIN), Incident(12.0, "n2", Kind.RECALL))
+    play(Script(incidents, stops_s=(0.1,)))
+    steps = [
+        "clears the node, because",
+        "stands by, because",
+        "may start, because it has the work lock (term 1)",
+        "arms the watchdog device",
+        "drops its deadline, because",
+        "has a deadline again, because",
+        "proposes a lock that can lapse, because",
+        "gives the work lock back, because all members are gone",
+    ]
+    positions = ["\n".join(lines).index(step) for step in steps]
+    assert positions == sorted(positions)
