@@ -1,6 +1,5 @@
 """`polity service add`, `remove` and `unblock`, and the command of the unit that `add` writes."""
 
-from contextlib import suppress
 from functools import partial, wraps
 from typing import Any
 
@@ -28,20 +27,17 @@ from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.cli.service_list import list_services
 from polity_cli.cli.service_reload import reload_services
 from polity_cli.cli.service_test_fence import try_fence
-from polity_cli.client.seats import check_seats, split_seat
+from polity_cli.client.seats import check_seats
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.tenure import check_role
-from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
-from polity_cli.run import work_lock
 from polity_cli.run.job import Bounds, Job
-from polity_cli.system import files
 from polity_cli.system.clock import DAY_S
-from polity_cli.units import admission, inspection, install, program
-from polity_cli.units.addresses import Address
+from polity_cli.units import admission, program, unblocking
+from polity_cli.units.addresses import distinct
 from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.term import SHORTEST_LEASE_S
-from polity_cli.units.tie import unit_named
+from polity_cli.units.tie import HEALTH_OPTIONS, unit_named
 
 _LEASE_S = 10
 """The shortest lease that hooks can renew."""
@@ -58,19 +54,18 @@ def _with_job(function: Function) -> Function:
     def wrapped(
         *, unit: tuple[str, ...], ip: tuple[str, ...], role: str | None, lease: int, seats: int, **given: Any
     ) -> Any:
-        health = health_of(*(given.pop(name) for name in service_add.HEALTH))
+        health = health_of(*(given.pop(name) for name in HEALTH_OPTIONS))
         if role is not None:
             check_seats(role, seats)
-        addresses = tuple({address.ip: str(address) for address in map(Address, ip)}.values())
         definition = Definition(
-            role or "",
-            tuple(map(unit_named, unit)),
-            addresses,
-            given.pop("fence"),
-            given.pop("stop_timeout"),
-            given.pop("restarts") or None,
-            given.pop("interface"),
-            given.pop("prefer"),
+            role=role or "",
+            addresses=distinct(ip),
+            units=tuple(map(unit_named, unit)),
+            fence=given.pop("fence"),
+            stop_timeout_s=given.pop("stop_timeout"),
+            restarts=given.pop("restarts") or None,
+            interfaces=given.pop("interface"),
+            prefer=given.pop("prefer"),
         )
         admission.check_line(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
@@ -265,10 +260,10 @@ def unblock(role: str, yes: bool, options: Options) -> int:
     member, and with --fence watchdog it is reset. But a pinned node that is only cut off keeps working.
     """
     with open_invocation("service unblock", options) as invocation:
-        session, name, deadline = invocation.connect(), lock_of(check_role(role)), invocation.deadline
-        lock = invocation.with_retries(partial(work_lock.blocking, session, role, deadline))
-        tie = install.blocked_tie(split_seat(role)[0])
-        node = lock.holder if lock else session.node if tie else None
+        session = invocation.connect()
+        check_role(role)
+        block = invocation.with_retries(partial(unblocking.find, session, role, invocation.deadline))
+        node = block.node
         data = {"role": role, "node": node}
         if node is not None and not yes:
             raise BadInput(
@@ -276,12 +271,7 @@ def unblock(role: str, yes: bool, options: Options) -> int:
                 "that work, both have its address, and a shared disk is destroyed",
                 hint=f"switch {node} off, or see there that the work is gone. Only then add --yes",
             )
-        is_done = lock is not None and work_lock.unblock(session, name, lock, deadline)
-        if tie is not None and node == session.node:
-            inspection.check_systemd(as_root=not is_done)
-            with suppress(OSError):  # the supervisor has just ended
-                files.replace(tie.unblock_file, b"", 0o644)
-                is_done = True
+        is_done = unblocking.lift(session, role, block, invocation.deadline)
         text = f"{role} no longer waits for {node}" if is_done else f"{role} is not blocked"
         return invocation.report(Answer({"outcome": "unblocked" if is_done else "not_blocked", **data}, text))
 
@@ -290,7 +280,7 @@ def unblock(role: str, yes: bool, options: Options) -> int:
 @_with_job
 @with_location
 def supervise(job: Job, definition: Definition, location: Location) -> int:
-    """The command of the unit that `polity service add` writes. Those units outlive upgrades."""
+    """Stand by and work for one tie. The units that start this outlive upgrades, so its options stay."""
     terminal.log_to_terminal(prefix="")
     terminal.never_wait_for_stderr()
     program.supervise(job, definition, location.settings)

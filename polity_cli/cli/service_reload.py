@@ -5,10 +5,9 @@ import click
 from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, json_option
-from polity_cli.errors import BadInput, StillWorking
+from polity_cli.errors import StillWorking
 from polity_cli.units import inspection, reloading
 from polity_cli.units.reloading import Reloaded, Result
-from polity_cli.units.tie import Tie
 
 
 @click.command(
@@ -32,29 +31,34 @@ def reload_services(role: str | None, as_json: bool) -> int:
     """
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=True)
-        done = list(reloading.reload_all()) if role is None else [reloading.reload_one(_tie_named(role))]
-        return invocation.report(answer_of(done))
-
-
-def _tie_named(name: str) -> Tie:
-    for tie in Tie.all():
-        if name in (tie.supervisor, tie.definition().role):
-            return tie
-    raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
+        if role is None:
+            return invocation.report(answer_of(list(reloading.reload_all())))
+        return invocation.report(answer_of([reloading.reload_one(reloading.tie_named(role))]))
 
 
 def answer_of(done: list[Reloaded]) -> Answer:
-    rows = [{"role": tie.definition().role, "result": result, "why": why} for tie, result, why in done]
-    replaced = [row["role"] for row in rows if row["result"] is Result.REPLACED]
-    text = "\n".join(f"the supervisor of {role} runs the installed version" for role in replaced)
-    problems = [
-        f"the supervisor of {row['role']} was not replaced: {row['why']}" for row in rows if row["why"]
-    ]
+    """Say which supervisors run the installed version, and why the others do not."""
+    rows = []
+    lines = []
+    problems = []
+    for tie, result, why in done:
+        role = tie.definition().role
+        rows.append({"role": role, "result": result, "why": why})
+        if result is Result.REPLACED:
+            lines.append(f"the supervisor of {role} runs the installed version")
+        if why:
+            problems.append(f"the supervisor of {role} was not replaced: {why}")
+    text = "\n".join(lines)
     if not problems:
         return Answer({"outcome": "reloaded", "supervisors": rows}, text or "no supervisor runs on this node")
-    hint = "correct that, and run `polity service reload` again"
-    if any(row["result"] is Result.TOO_OLD for row in rows):
-        hint = "nothing was stopped. Once this node only stands by, as during its next drain, run "
-        hint += "`polity service reload` again"
-    error = StillWorking("; ".join(problems), hint=hint)
+    error = StillWorking("; ".join(problems), hint=_hint_after(done))
     return Answer({"outcome": "incomplete", "supervisors": rows}, text, error=error)
+
+
+def _hint_after(done: list[Reloaded]) -> str:
+    if any(reloaded.result is Result.TOO_OLD for reloaded in done):
+        return (
+            "nothing was stopped. Once this node only stands by, as during its next drain, run "
+            "`polity service reload` again"
+        )
+    return "correct that, and run `polity service reload` again"

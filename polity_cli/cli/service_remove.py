@@ -11,11 +11,11 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
 from polity_cli.units import inspection, install, layout
 from polity_cli.units.definition import Definition, Fence
-from polity_cli.units.tie import Tie, tie_of_role, ties_with, unit_named
 
 
 def carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
-    tie, name = _find_tie(name, as_root=not dry_run)
+    """Untie the members, or show what that would do. Raises PolityError."""
+    tie, name = install.find_tie(name, as_root=not dry_run)
     definition = tie.definition()
     options = options_in(tie.options())
     changes = layout.plan(tie, {})
@@ -37,20 +37,6 @@ def carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
     return Answer({"outcome": "removed", **data}, " ".join(sentences))
-
-
-def _find_tie(name: str, *, as_root: bool) -> tuple[Tie, str]:
-    """Return the tie of a member or a role, and the name as systemd spells it. The tie may have no files."""
-    known = ties_with(name, f"{name}.service")
-    tie = known[0] if known else tie_of_role(name)
-    if tie is None:
-        name = unit_named(name)
-    inspection.check_systemd(as_root=as_root)
-    if tie is not None:
-        return tie, name
-    (name,) = inspection.find([name])  # it may be an alias
-    known = ties_with(name)
-    return known[0] if known else Tie.of(name), name
 
 
 def _after_letting_go(definition: Definition) -> Iterator[str]:

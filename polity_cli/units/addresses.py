@@ -51,6 +51,12 @@ class Address:
         remove_all([self])
 
 
+def distinct(texts: Sequence[str]) -> tuple[str, ...]:
+    """Return the values of --ip in one spelling, each address once, with its last prefix. Raises BadInput."""
+    by_ip = {address.ip: str(address) for address in map(Address, texts)}
+    return tuple(by_ip.values())
+
+
 def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Address]:
     """Pair the values of --ip with those of --interface. Raises BadInput."""
     for name in card_names:

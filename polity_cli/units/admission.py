@@ -4,8 +4,10 @@ import os
 import shutil
 import sys
 from collections.abc import Collection, Mapping, Sequence
-from typing import assert_never
+from typing import NamedTuple, assert_never
 
+from polity_cli.client.drains import check_unreserved
+from polity_cli.client.seats import check_seats
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.shell import shell_option
@@ -50,6 +52,26 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
         )
     if seats > 1 and (definition.addresses or (definition.mounts and definition.fence != Fence.NONE)):
         raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
+
+
+class Admitted(NamedTuple):
+    """`definition` has its role, and the units by the names that systemd gives them."""
+
+    tie: Tie
+    definition: Definition
+    states: dict[str, State]
+
+
+def admit(definition: Definition, seats: int, dropped: Collection[str], state_dir: str) -> Admitted:
+    """Make all checks that need only this node, and choose the tie. Raises BadInput, Unfit."""
+    states = inspection.find(definition.units)
+    definition = definition._replace(units=tuple(states))
+    check_node(definition, states, state_dir)
+    tie, definition = choose_tie(definition, dropped)
+    check_fence(tie, definition)
+    check_unreserved(definition.role)
+    check_seats(definition.role, seats)
+    return Admitted(tie, definition, states)
 
 
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:

@@ -1,11 +1,8 @@
 """Writes and removes the files of a tie, in an order that is safe at every step."""
 
 import os
-from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from enum import Enum
 from functools import partial
-from typing import NamedTuple
 
 from polity_cli.client.retirement import other_users
 from polity_cli.client.session import Session
@@ -15,85 +12,18 @@ from polity_cli.run import pins, reasons
 from polity_cli.system import needrestart, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import Changes, apply
-from polity_cli.units import adoption, control, line_change, reloading, watchdog
-from polity_cli.units.addresses import Address
+from polity_cli.units import adoption, control, inspection, reloading, watchdog
 from polity_cli.units.control import Verb
 from polity_cli.units.custody import BLOCKED_S
 from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.members import Members
+from polity_cli.units.plan import Way
 from polity_cli.units.removal import Removal
-from polity_cli.units.supervisor_state import SupervisorState, blocked_error, state_of
-from polity_cli.units.tie import OWNER_FILE, Line, Tie, tie_of_role
-
-
-class Way(Enum):
-    """How a line comes into force on this node."""
-
-    START = "stop what runs, and start a supervisor"
-    ADOPT = "start a supervisor under the running members"
-    KEEP = "the supervisor has this line already"
-    RELOAD = "the supervisor replaces itself"
-    RENEW = "stop the supervisor with its members, and start another"
-
-
-class Plan(NamedTuple):
-    """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
-
-    way: Way
-    running: Sequence[str]
-    cause: str = ""
-    holds: bool = False
-
-    @property
-    def interrupts(self) -> bool:
-        """Whether members that run on this node are stopped."""
-        if self.way is Way.RELOAD and self.holds:
-            return bool(self.cause)
-        return bool(self.running) and self.way not in (Way.KEEP, Way.ADOPT)
-
-
-def plan(
-    tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]
-) -> Plan:
-    """Choose the way that stops the least. Raises PolityError."""
-    line = Line.of(command)
-    addresses = map(Address, line.values("ip"))
-    running = [str(address) for address in addresses if address.present()]
-    running += [unit for unit, state in states.items() if not is_down(state)]
-    supervisor = state_of(tie)
-    if supervisor.is_active:
-        return _plan_change(tie, supervisor, line, running)
-    if not running:
-        return Plan(Way.START, running)
-    is_whole = not any(map(is_down, states.values()))
-    if os.path.exists(tie.supervisor_file) and not is_whole:
-        return Plan(Way.START, running, "an earlier supervisor has left it behind")
-    cause = adoption.gap_in(states) or obstacle_to_adoption()
-    return Plan(Way.START if cause else Way.ADOPT, running, cause)
-
-
-def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> Plan:
-    old = supervisor.line
-    if old == line == Line.of(tie.command()):
-        return Plan(Way.KEEP, running)
-    supervisor.check_unblocked()
-    cause = line_change.new_identity(old, line)
-    if not control.takes_orders(tie):
-        cause = cause or "its supervisor is of an earlier version"
-    way = Way.RENEW if cause else Way.RELOAD
-    cause = cause or line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
-    if cause:
-        supervisor.check_unpinned()
-    return Plan(way, running, cause, supervisor.holds)
-
-
-def blocked_tie(role: str) -> Tie | None:
-    """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
-    tie = tie_of_role(role) if systemd.is_running() else None
-    return tie if tie and state_of(tie).left else None
+from polity_cli.units.supervisor_state import blocked_error, state_of
+from polity_cli.units.tie import OWNER_FILE, Tie, tie_of_role, ties_with, unit_named
 
 
 def add(tie: Tie, definition: Definition, changes: Changes, way: Way) -> None:
@@ -156,6 +86,20 @@ def _reload(tie: Tie, definition: Definition) -> None:
             f"the new line is written, but not in force: {error}",
             hint="correct that and run this command again, or give the old line",
         )
+
+
+def find_tie(name: str, *, as_root: bool) -> tuple[Tie, str]:
+    """Return the tie of a member or a role, and the name as systemd spells it. The tie may have no files."""
+    known = ties_with(name, f"{name}.service")
+    tie = known[0] if known else tie_of_role(name)
+    if tie is None:
+        name = unit_named(name)
+    inspection.check_systemd(as_root=as_root)
+    if tie is not None:
+        return tie, name
+    (name,) = inspection.find([name])  # it may be an alias
+    known = ties_with(name)
+    return known[0] if known else Tie.of(name), name
 
 
 def remove(tie: Tie, changes: Changes, *, keeps_running: bool = False) -> None:

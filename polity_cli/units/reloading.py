@@ -44,6 +44,14 @@ def reload_all() -> Iterator[Reloaded]:
                 yield Reloaded(tie, Result.FAILED, str(error))
 
 
+def tie_named(name: str) -> Tie:
+    """Return the tie with this role or this supervisor. Raises BadInput."""
+    for tie in Tie.all():
+        if name in (tie.supervisor, tie.definition().role):
+            return tie
+    raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
+
+
 def reload_one(tie: Tie) -> Reloaded:
     """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
     with layout.changing():

@@ -12,17 +12,19 @@
 import os
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.run.job import HealthCheck
+from polity_cli.run.job import HealthCheck, Job
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import read, words_of
 from polity_cli.units import watchdog
 from polity_cli.units.definition import Definition
 
 OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
+HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
+"""In the order of the fields of `HealthCheck`."""
 _SUPERVISOR = "polity-service@"
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
@@ -83,6 +85,27 @@ class Line(NamedTuple):
         verb = words.index("supervise")
         dashes = words.index("--")
         return Line(words[: verb - 1], words[verb + 1 : dashes], words[dashes + 1 :])
+
+    @staticmethod
+    def for_add(program: list[str], job: Job, definition: Definition, location: Mapping[str, str]) -> "Line":
+        """Return the line that `polity service add` stores. The same input must always give the same line."""
+        values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
+        if job.health is not None:
+            values.update(zip(HEALTH_OPTIONS, job.health, strict=True))
+        values.update(location)
+        values["fence"] = definition.fence
+        values["stop_timeout"] = definition.stop_timeout_s
+        values["restarts"] = definition.restarts
+        values["prefer"] = definition.prefer
+        given = {name: value for name, value in values.items() if value is not None}
+        options = [f"--{name.replace('_', '-')}={value}" for name, value in given.items()]
+        options += [f"--ip={address}" for address in definition.addresses]
+        options += [f"--interface={card}" for card in definition.interfaces]
+        return Line(program, options, list(definition.units))
+
+    @property
+    def command(self) -> list[str]:
+        return [*self.program, "service", "supervise", *self.options, "--", *self.units]
 
     def values(self, name: str) -> list[str]:
         prefix = f"--{name}="
