@@ -6,6 +6,7 @@ A node is compared only in what it reports, so an earlier version causes no warn
 
 from collections.abc import Mapping, Sequence
 
+from polity_cli.consensus.names import as_seen
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
@@ -55,7 +56,7 @@ def _basics(services: Sequence[Reported], jobs: Sequence[Reported]) -> dict[str,
         "--fence": {found.node: found.work.fence or "none" for found in services},
         "lease": {found.node: f"{found.work.lease_s} s" for found in services},
         "--max": {found.node: str(found.work.seats) for found in services},
-        "--prefer": {found.node: found.work.prefer or _UNSET for found in ties},
+        "--prefer": {found.node: as_seen(found.work.prefer).lower() or _UNSET for found in ties},
         "--with": {found.node: found.work.with_service or _UNSET for found in jobs},
     }
 

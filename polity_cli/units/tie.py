@@ -38,7 +38,7 @@ _DEFAULTS = (
 )
 """`add` stores these options although they were not given."""
 _OF_THE_NODE = ("--interface", "--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config")
-_REPORTED_APART = ("--role", "--ip", "--fence", "--lease", "--max")
+_REPORTED_APART = ("--role", "--ip", "--fence", "--lease", "--max", "--prefer")
 
 
 def _mount_hint(path: str) -> str:

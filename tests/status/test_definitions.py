@@ -30,7 +30,8 @@ def reported(tmp_path):
             work = report_of(units.definition())._replace(failure="", scheduled_at=NOW - 10**6)
         for tie in Tie.all():
             options = described(Line.of(tie.command()).shared_options())
-            work = TIE._replace(members=tie.definition().members, options=options)
+            definition = tie.definition()
+            work = TIE._replace(members=definition.members, prefer=definition.prefer or "", options=options)
         return WorkReport.of(work.data())
 
     with paper_node(tmp_path) as paper:
@@ -79,6 +80,7 @@ def test_a_difference_is_named(reported, line, one, other, text):
         (f"{WEB} --ip 192.0.2.9", "--interface eth0", "--interface ens3"),
         (WEB, "--state-dir /a --config /dev/null --rpc-addr localhost:7373", "--namespace polity"),
         (BACKUP, "--state-dir /a --config /dev/null --rpc-addr localhost:7373 true", "true"),
+        (WEB, "--prefer DB2", "--prefer db2"),
         (BACKUP, "--user 0 --stop-signal TERM true", "true"),
         (BACKUP, "--user 65534 --stop-signal 2 true", "--stop-signal sigint --user nobody true"),
         (BACKUP, "--max-runtime 1h true", "--max-runtime 3600.0 true"),
