@@ -34,6 +34,7 @@ def not_carried(lines: Sequence[AddLine]) -> list[str]:
     return [
         *_without_line(),
         *_files_of_units(),
+        *_idle_supervisors(),
         *_changes_to_jobs(),
         *_files_for_jobs(),
         *_values_of_this_node(lines),
@@ -96,6 +97,15 @@ def _environment_files(state: State) -> Iterator[str]:
     for path in re.findall(r"(/.*?) \(ignore_errors=\w+\)", state["EnvironmentFiles"]):
         if os.path.exists(path) and not path.startswith("/run/polity"):
             yield path
+
+
+def _idle_supervisors() -> Iterator[str]:
+    ties = [tie for tie in Tie.all() if Line.of(tie.command()).program]
+    states = systemd.show([tie.supervisor for tie in ties], ["ActiveState", "UnitFileState"])
+    for tie, state in zip(ties, states, strict=True):
+        if systemd.is_down(state) or state["UnitFileState"] != "enabled":
+            role = tie.definition().role
+            yield f"the supervisor of {role} is stopped or disabled here, but its line starts it"
 
 
 def _changes_to_jobs() -> Iterator[str]:

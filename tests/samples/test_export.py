@@ -36,6 +36,7 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     assert f"{UNITS}/shop.service.d/own.conf: a drop-in, for shop" in notes
     assert "polity.conf" not in notes
     assert "by hand" not in notes
+    assert "stopped" not in notes
     for host in (db2, db1):
         host.do("cat /run/shared/export | sh")
     assert (db1.do(FILES), db1.property("shop", "MainPID")) == before

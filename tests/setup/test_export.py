@@ -243,6 +243,7 @@ def test_what_is_not_carried_is_named_and_not_quoted(node, tmp_path, monkeypatch
         "polity-job@dump.timer: changes by hand",
         "what web names by --config, --interface",
         "the timer of dump is stopped",
+        "the supervisor of web is stopped",
     ]
     for output in (stdout.decode(), stderr):
         assert [text for text in expected if text not in output] == []
