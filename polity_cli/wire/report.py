@@ -34,7 +34,7 @@ _PUBLIC_OPTIONS = (
     *("--health-interval", "--health-timeout", "--health-retries", "--health-start-period", "--lease"),
     *("--start-within", "--max-runtime", "--stop-signal", "--check", "--grace", "--kill-grace", "--linger"),
 )
-"""Their values are no secret. Of any other option, only a hash leaves the node."""
+"""Their values are no secret. Any other leaves the node as a hash, against which one can test guesses."""
 
 
 class Origin(StrEnum):
