@@ -26,7 +26,24 @@ def _load(name: str) -> click.Command:
     return command
 
 
-class LazyGroup(click.Group):
+class GuessingGroup(click.Group):
+    """A group that loads its commands on demand."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Refuse an unknown command, with a guess.
+
+        click guesses only among loaded commands. For a name like ./backup, click 8.1 would exit with 0.
+        """
+        names = self.list_commands(ctx)
+        if args[0] not in names and not ctx.resilient_parsing:
+            guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], names, 1))
+            ctx.fail(f"No such command {args[0]!r}.{guess}")
+        return super().resolve_command(ctx, args)
+
+
+class LazyGroup(GuessingGroup):
     """Imports only the command that runs. Importing all commands would double the time of `polity elect`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -45,21 +62,12 @@ class LazyGroup(click.Group):
                 )
         click.Command.format_options(self, ctx, formatter)
 
-    # In both cases below, click 8.1 would print the help and exit with 0, which means yes.
-
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # Without a command, click 8.1 would print the help and exit with 0, which means yes.
         if not args and not ctx.resilient_parsing:
             click.echo(ctx.get_help(), err=True)
             ctx.exit(BadInput.exit_code)
         return super().parse_args(ctx, args)
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in COMMANDS and not ctx.resilient_parsing:
-            guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], COMMANDS, 1))
-            ctx.fail(f"No such command {args[0]!r}.{guess}")
-        return super().resolve_command(ctx, args)
 
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:

@@ -1,4 +1,4 @@
-"""What `polity service add` does with its options: checks them, writes the files, and awaits the result."""
+"""`polity service add`."""
 
 import os
 import sys
@@ -6,11 +6,15 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from typing import Any
 
+import click
+
 from polity_cli.cli import terminal
 from polity_cli.cli.answer import Answer
-from polity_cli.cli.invocation import Invocation
-from polity_cli.cli.options import Location
+from polity_cli.cli.invocation import Invocation, open_invocation
+from polity_cli.cli.options import Command, Location, Options, Seconds, above_zero, json_option, with_location
+from polity_cli.cli.service_options import dry_run_option, with_tie
 from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
 from polity_cli.errors import NoQuorum, NotFounded, SerfError
@@ -24,7 +28,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.outcome import await_outcome
 from polity_cli.units.plan import Plan, Way, plan_for
 from polity_cli.units.stop_times import stop_times
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import Line, Tie, unit_named
 
 _VARIABLES = Location(
     "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"
@@ -32,7 +36,71 @@ _VARIABLES = Location(
 _PATHS = ("rpc_auth_file", "state_dir", "config")
 
 
-def carry_out(
+@click.command(
+    cls=Command,
+    short_help="Run units and addresses only while this node holds their role.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={
+        3: "no: the line needs a restart, and the service is pinned",
+        8: "no systemd, not root, no watchdog device, or a member does not start",
+    },
+    example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
+)
+@with_tie
+@click.option(
+    "--drop",
+    metavar="UNIT",
+    multiple=True,
+    help="A member that this line leaves out on purpose. It is stopped and untied. May be repeated.",
+)
+@click.option(
+    "--timeout",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=DEFAULT_TIMEOUT_S,
+    show_default=True,
+    callback=above_zero,
+    help="How long to wait for the voters, and for the start. A slower start goes on.",
+)
+@dry_run_option
+@json_option
+@with_location
+def add(
+    job: Job,
+    definition: Definition,
+    drop: tuple[str, ...],
+    timeout: float,
+    dry_run: bool,
+    as_json: bool,
+    location: Location,
+) -> int:
+    """Run services and mounts only while this node holds their role. Give the same line on each node.
+
+    The units start in the order given, and stop in reverse. If one fails, or is stopped on the holder, the
+    role moves on; a restart keeps the role. The next node starts once this node has seen that all members are
+    gone. Name a shared disk as a member, or nothing keeps two nodes from mounting it:
+
+    \b
+      polity service add srv-data.mount postgresql@15-main --fence watchdog
+
+    This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
+    after each boot. On a node without the role, starting a UNIT does nothing. Its sockets, and units with
+    BindsTo= and After= on it, move with it.
+
+    Units that run already keep running, unless another node has the role: so begin on the node where they
+    run. A second `add` replaces all options. Checks, times, the lease and addresses change without a stop. If
+    a change needs a restart, the command says so, also with --dry-run.
+
+    A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
+    hangs, or the end of what a Type=oneshot unit has started, except a container. Never use
+    `systemctl freeze` on polity-service@NAME: that also freezes the command that kills the services.
+    """
+    with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        dropped = [unit_named(name) for name in drop]
+        return invocation.report(_carry_out(invocation, job, definition, dropped, dry_run=dry_run))
+
+
+def _carry_out(
     invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
 ) -> Answer:
     """Tie the members, or show what that would do. Raises PolityError."""

@@ -1,19 +1,50 @@
-"""What `polity service remove` does with its options, and what it says afterwards."""
+"""`polity service remove`."""
 
 from collections.abc import Iterator
 
+import click
+
 from polity_cli.cli import service_add
 from polity_cli.cli.answer import Answer
-from polity_cli.cli.invocation import Invocation
-from polity_cli.cli.options import Location
+from polity_cli.cli.invocation import Invocation, open_invocation
+from polity_cli.cli.options import Command, Location, Options, json_option
 from polity_cli.cli.retirement import retire
+from polity_cli.cli.service_options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
 from polity_cli.units import inspection, install, layout
 from polity_cli.units.definition import Definition, Fence
 
 
-def carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
+@click.command(
+    cls=Command,
+    short_help="Stop the members of a role on this node, and untie them.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={3: "no: the service is pinned", 8: "no systemd, not root, or a member cannot be stopped"},
+    example="polity service remove nginx",
+)
+@click.argument("unit")
+@click.option(
+    "--keep-running",
+    is_flag=True,
+    help="Leave the members running, as ordinary units. Only on the last node that has the service.",
+)
+@dry_run_option
+@json_option
+def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
+    """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
+
+    UNIT is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
+    the mounts that it needs, whichever node holds the role.
+
+    If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
+    """
+    with open_invocation("service remove", Options(as_json=as_json)) as invocation:
+        answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
+        return invocation.report(answer)
+
+
+def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
     """Untie the members, or show what that would do. Raises PolityError."""
     tie, name = install.find_tie(name, as_root=not dry_run)
     definition = tie.definition()

@@ -27,6 +27,7 @@ def test_the_first_page_shows_a_service_a_job_and_the_status() -> None:
 
 def test_a_misspelt_command_gets_a_suggestion() -> None:
     assert "Did you mean 'transfer'?" in polity("transfr", "a").stderr
+    assert "Did you mean 'add'?" in polity("service", "ad").stderr
 
 
 @pytest.mark.parametrize("words", [(), ("./run-backup",)])
