@@ -115,9 +115,9 @@ def voter_table(status: VoterList) -> str:
         f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
         for row in status.voters
     ]
-    answering = f"{sum(row.counts for row in status.voters)} answer" + " and can write" * bool(
-        status.disk_faults
-    )
+    answering = f"{sum(row.counts for row in status.voters)} answer"
+    if status.disk_faults:
+        answering += " and can write"
     spare = status.spare
     if spare > 0:
         state = f"{answering}; {spare} of them may still fail"

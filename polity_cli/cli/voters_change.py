@@ -136,13 +136,15 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
     plan = voters.plan(wish, status)
     if dry_run:
         return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
-    session, retry = invocation.session, invocation.options.wait
+    session = invocation.session
+    retry = invocation.options.wait
     changed = invocation.with_retries(
         lambda: voters.carry_out(
             session, wish, status, deadline=invocation.deadline, retry=retry, may_block=may_block
         )
     )
-    electorate, carried = changed.electorate, changed.carried
+    electorate = changed.electorate
+    carried = changed.carried
     outcome = "unchanged" if electorate == status.electorate else "changed"
     removed = set(plan.strikes) - {voter.node for voter in electorate.voters}
     still_tagged = [
