@@ -43,6 +43,7 @@ from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.reports.board import Board
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run.left_over import AbandonedRoles, give_back
+from polity_cli.run.lender import Lender
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
@@ -67,7 +68,6 @@ from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.lender import Lender
 from polity_cli.watch.watcher import AgentWatcher
 
 _TICK_S = 1.0

@@ -25,7 +25,7 @@ def main() -> NoReturn:
         # become the answer.
         from polity_cli.voter import hook_event  # noqa: PLC0415
 
-        hook_event.handle(answer_fd)
+        hook_event.handle(answer_fd, _has_orphaned_roles)
     except BaseException as error:  # noqa: BLE001 - the log is the only place to report it
         # The hook runs for every query, and only an error needs `logging`.
         from polity_cli.voter.hook_log import log_error  # noqa: PLC0415
@@ -34,6 +34,13 @@ def main() -> NoReturn:
         code = 1
     # A normal exit would close the ledger, and so checkpoint SQLite's log, which is already durable.
     os._exit(code)
+
+
+def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
+    """Return whether a killed `polity run` has left a role behind that is due to be given back."""
+    from polity_cli.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
+
+    return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
 
 
 if __name__ == "__main__":

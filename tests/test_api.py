@@ -31,9 +31,9 @@ from polity_cli import (
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
 from polity_cli.membership.founding import found
+from polity_cli.run.run_locks import file_of_role
 from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import file_of_role
 from tests.support.sessions import session_on
 
 TWO_OF_THREE = QuorumPercentage(0.5, 2)

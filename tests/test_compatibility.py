@@ -25,8 +25,10 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
-from polity_cli.voter import leases, run_locks
+from polity_cli.run import run_locks
+from polity_cli.voter import leases
 from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec, electorate_codec
@@ -266,7 +268,7 @@ def test_locks_have_their_former_names(tmp_path):
     place = str(tmp_path), "polity", "n1"
     run = run_locks.lock_run(*place, "job", agent="127.0.0.1:7373")
     run.write("job", 5)
-    failover = run_locks.lock_failover(*place)
+    failover = lock_failover(*place)
     assert set(os.listdir(tmp_path)) == {"polity@n1.5e8c9902207afaeb.run", "polity@n1.succession"}
     assert (tmp_path / "polity@n1.5e8c9902207afaeb.run").read_text().rstrip() == '{"role": "job", "term": 5}'
     name = "@polity-run " + hashlib.sha256(b"n1 127.0.0.1:7373 polity job").hexdigest()

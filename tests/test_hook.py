@@ -308,7 +308,7 @@ def test_a_failed_import_is_logged_and_not_answered(founded, tmp_path):
 
 def test_a_run_file_that_is_removed_meanwhile_is_no_error(tmp_path):
     (tmp_path / "gone.run").symlink_to("nothing")  # listed, but not found
-    assert not hook_event._has_orphaned_roles(str(tmp_path), "polity", NODE)
+    assert not hook_event._has_run_records(str(tmp_path))
 
 
 def handle_event():

@@ -4,6 +4,9 @@ import hashlib
 import os
 import re
 from contextlib import suppress
+from errno import EDQUOT, ENOSPC
+
+from polity_cli.errors import BadConfiguration
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -18,6 +21,15 @@ def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
     if len(name) > _MAX_FILE_NAME:
         name = f"{name[:_MAX_FILE_NAME]}~{hashlib.sha256(name.encode()).hexdigest()[:16]}"
     return os.path.join(state_dir, f"{name}.{kind}")
+
+
+def unwritable(path: str, error: OSError) -> BadConfiguration:
+    """Return the error for a file in the state directory that cannot be written."""
+    if error.errno in (ENOSPC, EDQUOT):
+        hint = "free some space, but keep the ledger"
+    else:
+        hint = "run the command as the owner of the folder, or name another with --state-dir"
+    return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)
 
 
 def escaped(text: str) -> str:

@@ -4,15 +4,35 @@ A lock file in the state directory ensures that only one process of a node manag
 """
 
 from contextlib import closing
+from io import FileIO
 
 from polity_cli.client.client import Client
+from polity_cli.config.paths import file_of, unwritable
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.failover.schedule import RETRY_S
+from polity_cli.system import locks
+from polity_cli.system.files import make_private_folder
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
-from polity_cli.voter.run_locks import RunLock, lock_failover
+
+_LOCK_TIMEOUT_S = 0.3
+"""Other processes take the lock for an instant, to see whether it is free."""
+
+
+def lock_failover(state_dir: str, namespace: str, node: str) -> FileIO | None:
+    """Return the locked file for managing failover on this node, or None if another process has it.
+
+    Raises BadConfiguration.
+    """
+    path = file_of(state_dir, namespace, node, "succession")
+    try:
+        make_private_folder(state_dir)
+        fd = locks.acquire(path, _LOCK_TIMEOUT_S)
+    except OSError as error:
+        raise unwritable(path, error) from error
+    return None if fd is None else FileIO(fd)
 
 
 class FailoverService:
@@ -26,7 +46,7 @@ class FailoverService:
         self._client = Client(settings, is_service=True)
         self._stop = stop
         self._manager = FailoverManager(self._client, stop, is_settled)
-        self._lock: RunLock | None = None
+        self._lock: FileIO | None = None
         self._failures = 0
 
     def run(self) -> None:

@@ -14,6 +14,7 @@ from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.library_words import reworded
 from polity_cli.client.local import node_name
 from polity_cli.errors import PolityError, SerfProtocolError, SerfTimeout, SerfUnreachable
+from polity_cli.run.run_locks import remove_unused
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
@@ -25,7 +26,6 @@ from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.run_locks import remove_unused
 
 _TICK_S = 0.25
 """How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""

@@ -13,11 +13,11 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import RUN_STARTS, lease_over
+from polity_cli.run.run_locks import RunLock
 from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import HolderState, HolderWatch, seems_alive
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import RunLock
 
 
 class HolderInDoubt(LostElection):

@@ -15,9 +15,9 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.run.holder import Holder
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
-from polity_cli.voter.run_locks import RunLock
 from polity_cli.wire.report import Phase
 
 

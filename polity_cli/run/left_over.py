@@ -13,10 +13,10 @@ from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
 from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD
+from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
-from polity_cli.voter.run_locks import RunLock, RunRecord, orphans
 
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
 """The agent looks once a second, and a waiter on another node should not wait long after an outage."""

@@ -12,7 +12,7 @@ A run that loses the role before step 5 starts over. A job that may wait also re
 a missing quorum, when it is next in the role's queue (`waiter.py`). If the role has several seats,
 each attempt takes these steps for one seat, which is an ordinary role (`client/seats.py`).
 
-Whenever this process may hold the role, the run file (`voter/run_locks.py`) names the role. So an agent or
+Whenever this process may hold the role, the run file (`run_locks.py`) names the role. So an agent or
 the next run can give the role back if this process is killed.
 
 This module knows neither terminal nor signals: those belong to the `Frontend` and to the `Work`.
@@ -62,6 +62,7 @@ from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.spread import priority_of
@@ -74,7 +75,6 @@ from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.voter.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.wire.report import Phase
 
 _POLL_S = 0.02

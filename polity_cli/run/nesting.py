@@ -9,8 +9,8 @@ import os
 
 from polity_cli.client.session import Session
 from polity_cli.run.queue import own_address
+from polity_cli.run.run_locks import has_command, has_runner
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import has_command, has_runner
 
 
 def enclosing_run() -> tuple[str, int] | None:

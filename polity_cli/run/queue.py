@@ -12,9 +12,9 @@ from polity_cli.client.waiters import excerpt_of, queue_of
 from polity_cli.consensus.places import NEAREST, Place, RoleQueue
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import PolityError
+from polity_cli.run.run_locks import has_waiter, lock_number
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.voter.run_locks import has_waiter, lock_number
 
 PLACE_S = 90
 """How long a place lasts. Each renewal is a commit on each voter, and has over half a minute to spare."""

@@ -23,6 +23,7 @@ from polity_cli.run.process.watchdog import POLL_S, cannot_end
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
+from polity_cli.run.run_locks import RunLock
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, Work
 from polity_cli.system import processes
@@ -30,7 +31,6 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.timers import Alarm
-from polity_cli.voter.run_locks import RunLock
 from polity_cli.wire.report import Phase
 
 ROLE_LOST = 122

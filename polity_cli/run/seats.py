@@ -23,9 +23,9 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import SILENT_VOTERS_S, Position, QueueView, own_address
+from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s
-from polity_cli.voter.run_locks import has_runner
 
 LOOK_S = 0.5
 """How often a run looks at what nothing announces, while that matters: a lock, a renewal, Serf's members."""

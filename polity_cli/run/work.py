@@ -6,7 +6,7 @@ from polity_cli.client.session import Session
 from polity_cli.run import reasons
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
-from polity_cli.voter.run_locks import RunLock
+from polity_cli.run.run_locks import RunLock
 
 _SIGNALLED = 128
 """Exit codes from here on say that a signal has ended the run."""

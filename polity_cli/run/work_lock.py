@@ -21,11 +21,11 @@ from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
+from polity_cli.run.run_locks import RunLock
 from polity_cli.run.takeover import HolderState, HolderWatch
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.voter.run_locks import RunLock
 
 _AGENTS_POLL_S = 0.05
 """Between two attempts to take the lock, during the first lease. The service is down meanwhile."""

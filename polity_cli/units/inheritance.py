@@ -15,11 +15,11 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import CLOCKS_DIFFER, QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.renewals import Renewals
+from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.orders import Replace
-from polity_cli.voter.run_locks import RunLock
 
 _SHORTEST_GAP_S = 6.0
 """Python starts within a second. But if the node dies just now, the take-over waits for this time too."""

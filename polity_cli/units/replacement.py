@@ -19,11 +19,11 @@ import msgpack
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Unfit
+from polity_cli.run.run_locks import RunLock
 from polity_cli.system import processes
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.inheritance import Holding, Inheritance, Tenancy
-from polity_cli.voter.run_locks import RunLock
 from polity_cli.wire.electorate_codec import decode_record, encode_record
 
 FORMAT = "1"

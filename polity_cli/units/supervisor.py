@@ -17,6 +17,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.run_locks import showing_command
 from polity_cli.run.runner import UNHEALTHY
 from polity_cli.run.work import Ended, Work
 from polity_cli.system.clock import Deadline, boottime_s
@@ -32,7 +33,6 @@ from polity_cli.units.node import RETRY_S, Node
 from polity_cli.units.orders import LetGo, Replace
 from polity_cli.units.stop_limit import StopLimit
 from polity_cli.units.term import STOPPED, Term
-from polity_cli.voter.run_locks import showing_command
 from polity_cli.wire.report import Phase
 
 

@@ -14,6 +14,7 @@ Serf starts the hook for every query, so modules that an ordinary query does not
 import os
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.config.environment import load_for_voter
@@ -37,14 +38,17 @@ _RECONCILE_EVERY_S = 60.0
 """Queries start the process that checks the electorate at most this often."""
 
 
-def handle(answer_fd: int) -> None:
-    """Handle the event that Serf describes in the environment, and write any answer to `answer_fd`."""
+def handle(answer_fd: int, has_orphaned_roles: Callable[[str, str, str], bool]) -> None:
+    """Handle the event that Serf describes in the environment, and write any answer to `answer_fd`.
+
+    `has_orphaned_roles` gets the state directory, the namespace and the node, if any run file names a role.
+    """
     state_dir, namespace = load_for_voter()
     node = os.environ.get("SERF_SELF_NAME", "")
     reply = _handle_event(state_dir, namespace, node)
     if reply is not None:
         os.write(answer_fd, reply)
-    if _has_orphaned_roles(state_dir, namespace, node):
+    if _has_run_records(state_dir) and has_orphaned_roles(state_dir, namespace, node):
         _start_tending(state_dir, namespace)
 
 
@@ -149,14 +153,10 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
         log_error("cannot check the electorate: %s", error)
 
 
-def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
-    """Return whether a killed `polity run` has left a role behind that is due to be given back."""
+def _has_run_records(state_dir: str) -> bool:
+    """Return whether any run file names a role, which is much cheaper than asking whether its run lives."""
     with os.scandir(state_dir) as entries:
-        if not any(entry.name.endswith(".run") and _has_content(entry) for entry in entries):
-            return False
-    from polity_cli.voter import run_locks  # noqa: PLC0415 - needed only while a run holds a role
-
-    return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
+        return any(entry.name.endswith(".run") and _has_content(entry) for entry in entries)
 
 
 def _has_content(entry: os.DirEntry[str]) -> bool:

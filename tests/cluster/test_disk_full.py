@@ -25,13 +25,13 @@ FULL = "No space left on device"
 LATE = """
 import errno, os
 from polity_cli.cli.main import main
-from polity_cli.voter import run_locks
+from polity_cli.run import run_locks
 
 shipped = run_locks.RunLock.write
 
 def write(self, role, term):
     if term:
-        raise run_locks._unwritable(self.path, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
+        raise run_locks.unwritable(self.path, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
     shipped(self, role, term)
 
 run_locks.RunLock.write = write

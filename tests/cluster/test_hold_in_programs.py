@@ -19,8 +19,8 @@ import pytest
 from polity_cli import Busy, ElectionAborted, LostElection, RoleLost
 from polity_cli.devcluster import wait_for
 from polity_cli.run import lifecycle
+from polity_cli.run.run_locks import file_of_role
 from polity_cli.run.waiter import Waiter
-from polity_cli.voter.run_locks import file_of_role
 from tests.cluster import test_hold
 from tests.cluster.test_hold import connect, waiting
 from tests.support.needs import demand

@@ -13,7 +13,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings, load
 from polity_cli.doctor.finding import OK, WARN
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
-from polity_cli.voter.run_locks import lock_failover
+from polity_cli.failover.service import lock_failover
 from polity_cli.watch.outbox import Outbox
 
 HOOK = dict.fromkeys(("query:polity", "user:polity"), "polity-hook")

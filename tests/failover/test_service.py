@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.errors import BadConfiguration, NotFounded, SerfAuthError, SerfTimeout, SerfUnreachable
-from polity_cli.voter.run_locks import lock_failover
+from polity_cli.failover.service import lock_failover
 from tests.failover.managing import manage
 
 

@@ -10,13 +10,13 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.run import run_locks
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
-from polity_cli.voter import run_locks
 
 ELECTORATE = first_record(b"polity-1", [Enrolled(b"voter--1", "n1")], QuorumRule(500_000, 1))
 SETTINGS = Settings("127.0.0.1:1", None, "", "polity", None)

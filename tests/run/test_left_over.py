@@ -11,9 +11,9 @@ import pytest
 
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
+from polity_cli.run import run_locks
 from polity_cli.run.left_over import AbandonedRoles, clear, give_back
 from polity_cli.system.clock import Deadline
-from polity_cli.voter import run_locks
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
 from tests.support.needs import demand
 

@@ -22,8 +22,8 @@ from polity_cli.run import candidacy, lifecycle, queue, seats, spread, takeover,
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.run_locks import lock_run
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import lock_run
 from tests.simulator.faults import Slow
 
 JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))

@@ -17,13 +17,13 @@ import pytest
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
+from polity_cli.run import run_locks
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
-from polity_cli.voter import run_locks
 from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written
 

@@ -31,10 +31,10 @@ from polity_cli.run import candidacy, lifecycle, queue, seats, spread, takeover,
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.run_locks import RunLock, lock_number
 from polity_cli.run.use import record_use
 from polity_cli.status.survey import Survey
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import RunLock, lock_number
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import roll
 

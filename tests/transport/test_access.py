@@ -8,6 +8,8 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadConfiguration, SerfUnreachable
+from polity_cli.run.lender import Lender
+from polity_cli.run.run_locks import lock_run, orphans
 from polity_cli.system.stop import Stop
 from polity_cli.transport import access, direct, news
 from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
@@ -15,8 +17,6 @@ from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.exchange import link
 from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.news import SUBSCRIBE, News, Subscription
-from polity_cli.voter.lender import Lender
-from polity_cli.voter.run_locks import lock_run, orphans
 from tests.transport.agents import FakeSerf, agents, answers
 
 

@@ -41,11 +41,11 @@ from typing import NamedTuple, NoReturn
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
 from polity_cli.run.process.launch import launch, restore_signals
 from polity_cli.run.process.terminal import continue_if_stopped, hand_terminal
+from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.signals import STOP_SIGNALS
-from polity_cli.voter.run_locks import showing_command
 
 POLL_S = 0.05
 """How often to look at processes whose end nothing announces: a twentieth of the shortest lease."""

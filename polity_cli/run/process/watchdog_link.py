@@ -14,7 +14,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
-from polity_cli.voter.run_locks import RunLock
+from polity_cli.run.run_locks import RunLock
 
 
 class WatchdogLink:

@@ -11,10 +11,10 @@ from contextlib import suppress
 
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
+from polity_cli.run.run_locks import file_of_role
 from polity_cli.run.slots.cron import slot_at, time_of
 from polity_cli.system.byte_locks import lock_byte, locked_byte
 from polity_cli.system.files import make_private_folder
-from polity_cli.voter.run_locks import file_of_role
 
 
 class SlotLock:

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 from polity_cli.cli.resign import resign
 from polity_cli.run.holder import Order
 from polity_cli.run.process.watchdog_link import duty_of
+from polity_cli.run.run_locks import showing_command
 from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
-from polity_cli.voter.run_locks import showing_command
 from tests.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:

@@ -27,12 +27,11 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
 from polity_cli.maintenance import patience
-from polity_cli.run import confirmer, runner, waiter
+from polity_cli.run import confirmer, run_locks, runner, waiter
 from polity_cli.system import clock
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
-from polity_cli.voter import run_locks
 from polity_cli.voter.schema import ledger_path
 from tests.simulation.runs.agents import HostNet
 from tests.simulation.runs.command import FakeLink

@@ -26,9 +26,9 @@ from polity_cli.maintenance.standbys import Standbys
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import Lapses
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.run_locks import has_runner
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import failure_of, simulate
 from tests.simulation.runs.maintenance_plan import (

@@ -6,10 +6,10 @@ from polity_cli.client.client import Client
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.reports import inspector
 from polity_cli.reports.board import Board
+from polity_cli.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode
 from polity_cli.voter.database import LedgerDb
-from polity_cli.voter.run_locks import RunLock
 from tests.simulation.runs.process import Process, current
 
 _WAY_S = 0.002

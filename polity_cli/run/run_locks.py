@@ -1,4 +1,4 @@
-"""The locks of `polity run` and of failover on this node.
+"""The locks that keep the runs of a role on this node apart.
 
 Each role that is in use here has a file in the state directory. A run keeps the file locked, and writes
 its role and term into it. The kernel releases the lock when the last process that holds it exits, but the
@@ -19,12 +19,11 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from errno import EDQUOT, ENOSPC
 from itertools import count
 from time import time
 from typing import NamedTuple, Protocol
 
-from polity_cli.config.paths import file_of
+from polity_cli.config.paths import file_of, unwritable
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
 from polity_cli.system.files import make_private_folder
@@ -167,7 +166,7 @@ class RunLock:
             if is_durable:
                 os.fsync(self.fd)
         except OSError as error:
-            raise _unwritable(self.path, error) from error
+            raise unwritable(self.path, error) from error
 
 
 def lock_run(
@@ -328,14 +327,6 @@ def _bind(name: str) -> int | None:
         return sock.detach()
 
 
-def lock_failover(state_dir: str, namespace: str, node: str) -> RunLock | None:
-    """Return the lock for managing failover on this node, or None if another process has it.
-
-    Raises BadConfiguration.
-    """
-    return _lock(file_of(state_dir, namespace, node, "succession"), create=True)
-
-
 def orphans(state_dir: str, namespace: str, node: str) -> Iterator[tuple[str, int, RunLock]]:
     """Yield role, term and lock of each role that a killed run has left behind.
 
@@ -452,13 +443,5 @@ def _lock(path: str, *, create: bool) -> RunLock | None:
     except OSError as error:
         if not create:
             return None
-        raise _unwritable(path, error) from error
+        raise unwritable(path, error) from error
     return None if fd is None else RunLock(path, fd)
-
-
-def _unwritable(path: str, error: OSError) -> BadConfiguration:
-    if error.errno in (ENOSPC, EDQUOT):
-        hint = "free some space, but keep the ledger"
-    else:
-        hint = "run the command as the owner of the folder, or name another with --state-dir"
-    return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)

@@ -6,9 +6,9 @@ from io import FileIO
 
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import PolityError
+from polity_cli.run.run_locks import file_of_role
 from polity_cli.system.log import logger, occurrence
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.run_locks import file_of_role
 
 
 class Lender:

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli.errors import BadConfiguration
-from polity_cli.voter import run_locks
-from polity_cli.voter.lender import Lender
+from polity_cli.run import run_locks
+from polity_cli.run.lender import Lender
 
 
 def test_a_run_locks_its_role_and_leaves_a_record_of_it(tmp_path: Path) -> None:
