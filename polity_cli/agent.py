@@ -21,6 +21,7 @@ from collections import ChainMap
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination
@@ -33,7 +34,6 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
-from polity_cli.http.service import HttpService
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.founding import found_if_planned
@@ -69,6 +69,9 @@ from polity_cli.voter.events import Voter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.watcher import AgentWatcher
+
+if TYPE_CHECKING:
+    from polity_cli.http.service import HttpService
 
 _TICK_S = 1.0
 """The agent notices a stop signal within this time."""
@@ -242,6 +245,8 @@ class Agent:
         self._http = None
         self._http_part.end(_PART_ENDS_S)
         if self._settings.http is not None:
+            from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
+
             http = HttpService(self._settings, self._board)
             self._http = http
             self._http_part.start(http.run)
