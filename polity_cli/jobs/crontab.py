@@ -30,6 +30,6 @@ def crontab_line(job: Definition, polity: Sequence[str]) -> str:
             "this machine has no systemd, and a crontab cannot hold a line break or a control character",
             hint="put the command into a script",
         )
-    # cron ends a command at %, and drops a backslash before % or \. Empty quotes keep those apart.
+    # cron ends a command at %, and drops a backslash before % or \. So each backslash gets '' after it.
     command = command.replace("\\", "\\''").replace("%", "\\%")
     return f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"

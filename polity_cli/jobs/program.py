@@ -141,7 +141,10 @@ def _check_permission(user: str, path: str, verb: str) -> None:
 
 
 def is_missing(program: str, path: str = PATH) -> bool:
-    """Say whether a program or folder is certainly gone. The agent may have fewer rights than the job."""
+    """Say whether a program or folder is absent or not executable. An absolute name ignores `path`.
+
+    Doubt counts as present, because the agent may have fewer rights than the job.
+    """
     for folder in path.split(":"):
         try:
             if os.stat(os.path.join(folder, program)).st_mode & 0o111:

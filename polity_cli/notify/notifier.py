@@ -72,8 +72,8 @@ class Notifier:
         self._was_current = False
         """`_is_current` at the latest `batch`."""
         self._failures = 0
-        self._retry_s = -inf
-        self._gathered_s = inf
+        self._retry_at_s = -inf
+        self._gathered_at_s = inf
         """When the next message has waited long enough for further problems."""
 
     @property
@@ -143,14 +143,14 @@ class Notifier:
     def claim(self, now_s: float) -> bool:
         """Return whether this node wants to send, and if so, show that to the others."""
         if not self.journal.untold:
-            self._gathered_s = inf
+            self._gathered_at_s = inf
             return False
         gather_s = 0 if self.state.is_blind else _GATHER_S  # a blind node finds nothing more
-        self._gathered_s = min(self._gathered_s, now_s + gather_s)
+        self._gathered_at_s = min(self._gathered_at_s, now_s + gather_s)
         leader_needs_help = any(other.leads and other.is_failing for other in self._others.values())
         if self.state.is_sending or not (self.state.leads or leader_needs_help):
             return False
-        if now_s < max(self._gathered_s, self._retry_s):
+        if now_s < max(self._gathered_at_s, self._retry_at_s):
             return False
         self.state = self.state._replace(is_sending=True)
         return True
@@ -161,7 +161,7 @@ class Notifier:
             self._was_current = self._is_current
             return self.journal.untold
         self.state = self.state._replace(is_sending=False)
-        self._retry_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both may have stepped back
+        self._retry_at_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both may have stepped back
         return []
 
     def delivered(self, batch: Sequence[Incident]) -> None:
@@ -173,7 +173,7 @@ class Notifier:
             still_open = [incident for incident in told if not incident.ended_at]
             told += [incident._replace(id=f"{incident.id} {self._node}") for incident in still_open]
         self.journal = self.journal.changed(told)
-        self._gathered_s = inf
+        self._gathered_at_s = inf
         self._forget_failures()
         self.state = self.state._replace(is_sending=False)
 
@@ -181,7 +181,7 @@ class Notifier:
         """Record that a delivery has failed. `pause_s` is how long the receiver wants to be left alone."""
         self._failures += 1
         wait_s = backoff_s(self._failures, *_RETRY_S) * self._rng.uniform(0.75, 1)
-        self._retry_s = now_s + max(wait_s, min(pause_s, _LONGEST_PAUSE_S))
+        self._retry_at_s = now_s + max(wait_s, min(pause_s, _LONGEST_PAUSE_S))
         is_failing = self._failures >= _FAILURES_BEFORE_HELP
         self.state = self.state._replace(is_sending=False, is_failing=is_failing)
         if is_failing:
@@ -200,7 +200,7 @@ class Notifier:
     def _forget_failures(self) -> None:
         self.error = ""
         self._failures = 0
-        self._retry_s = -inf
+        self._retry_at_s = -inf
         self.state = self.state._replace(is_failing=False)
 
     def _show_freshness(self) -> None:

@@ -5,7 +5,7 @@ waits like any other (`handover.py`). These rules only keep a run from disturbin
 
 By the leases that a quorum knows, the first line that fits applies:
 
-    the holder's lease was renewed since the last answer                                 STAYS
+    the holder's lease was renewed since this run began to watch it                      STAYS
     the latest lease still runs, or belongs to a later term                              UNKNOWN
     the holder's lease is over                                                           LAPSED for a run
     the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run
@@ -103,10 +103,13 @@ class HolderWatch:
             return HolderState.LAPSED if lease_is_over(tenure, leases) else HolderState.STAYS
         return self._judge_without_lease(tenure, asked_s)
 
-    def _judge_renewals(self, leases: Collection[Lease], asked_s: float, *, is_alive: bool) -> HolderState:
+    def _judge_renewals(
+        self, holders_leases: Collection[Lease], asked_s: float, *, is_alive: bool
+    ) -> HolderState:
+        """Count the holder's renewals while any lease may still run. The holder may have none yet."""
         self.has_seen_lease = True
         self._idle_since_s = None
-        for lease in leases:
+        for lease in holders_leases:
             if self._is_renewed(lease, asked_s):
                 self._renewals[lease.voter] += 1
         needed = 1 if is_alive else 2

@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterable, Mapping
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.evidence import with_reports
-from polity_cli.status.judge_care import judge_care, with_pins
 from polity_cli.status.judge_definitions import with_differences
 from polity_cli.status.judge_holders import row_of, stuck_holders
 from polity_cli.status.judge_jobs import judge_job
@@ -19,6 +18,7 @@ from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_maintenance import long_drains, long_pauses, maintenance_rows, pauses_of
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import judge_service
+from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
 from polity_cli.status.judge_ties import judge_ties
 from polity_cli.status.work import (
     JobState,
@@ -97,7 +97,7 @@ class _RoleTable:
     def _add_service(self, facts: RoleFacts) -> list[Problem]:
         row, problems = judge_service(with_pins(facts), self._now_s)
         self.services.append(row)
-        problems += judge_care(facts, self._now_s, self._reports)
+        problems += judge_supervisors(facts, self._now_s, self._reports)
         problems += judge_leases(facts, self._now_s)
         return problems
 

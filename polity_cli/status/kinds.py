@@ -3,7 +3,8 @@
 To add a kind:
 
 1. Name it here.
-2. Write a rule that yields it, in the `judge_*.py` for its subject, and add the rule to that file's row.
+2. Write a rule that yields it, in the `judge_*.py` for its subject. Add the rule to that file's `_RULES`,
+   or call it from that file's `judge_*` function.
 3. List it in docs/status.md, and give it a section in docs/troubleshooting.md.
 
 The page, the metrics, `polity doctor` and the notifications then show it too.
@@ -13,7 +14,7 @@ from enum import StrEnum
 
 
 class ProblemKind(StrEnum):
-    # Services: `judge_services.py`, `judge_leases.py` and `judge_care.py`
+    # Services: `judge_services.py`, `judge_leases.py` and `judge_supervisors.py`
     BLOCKED = "blocked"
     CRASHING = "crashing"
     DOWN = "down"

@@ -14,7 +14,9 @@ To add a kind of member:
 
 - If systemd has a unit for it, add it to `UnitKind` and `kind_of` in `definition.py`, and let `unit_named` in
   `tie.py` accept its name. mypy then names each `match` that needs a case: the check of `add`, the flaws, the
-  drop-in, the proof that it is gone, and its removal. `is_mount` marks what is particular to disks.
+  drop-in, the proof that it is gone, and its removal.
+  mypy cannot name what is particular to disks, such as the need for a fence. For that, review each use of
+  `is_mount`, `.mounts`, `.services` and ".mount", also in `wire/ties.py`.
 - Otherwise follow the addresses: a field of `Definition` and an option of `Line`, a keeper in `Members`, its
   start in `Group`, its end in `Removal._sweep`, and a line in `last_resort.sh`.
 """

@@ -39,7 +39,7 @@ def reload_all() -> Iterator[Reloaded]:
         for tie in Tie.all():
             try:
                 _refresh_files(tie)
-                yield _reload(tie, may_restart=True)
+                yield _reload(tie, may_restart_idle=True)
             except (BadInput, Unfit) as error:
                 yield Reloaded(tie, Result.FAILED, str(error))
 
@@ -55,7 +55,7 @@ def tie_named(name: str) -> Tie:
 def reload_one(tie: Tie) -> Reloaded:
     """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
     with layout.changing():
-        return _reload(tie, may_restart=False)
+        return _reload(tie, may_restart_idle=False)
 
 
 def replace(tie: Tie) -> str:
@@ -73,7 +73,7 @@ def _refresh_files(tie: Tie) -> None:
         systemd.systemctl("daemon-reload")
 
 
-def _reload(tie: Tie, *, may_restart: bool) -> Reloaded:
+def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
     supervisor = state_of(tie)
     if not supervisor.is_active:
         return Reloaded(tie, Result.NOT_RUNNING)
@@ -82,7 +82,7 @@ def _reload(tie: Tie, *, may_restart: bool) -> Reloaded:
     if control.takes_orders(tie):
         error = replace(tie)
         return Reloaded(tie, Result.FAILED if error else Result.REPLACED, error)
-    if not (may_restart and supervisor.is_idle):
+    if not (may_restart_idle and supervisor.is_idle):
         return Reloaded(tie, Result.TOO_OLD, "its version cannot replace itself")
     systemd.systemctl("restart", "--", tie.supervisor)
     if not state_of(tie).is_active:

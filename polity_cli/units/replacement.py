@@ -141,13 +141,14 @@ def _fields_of(holding: Holding) -> dict[str, Any]:
 
 
 def _holding_of(fields: dict[str, Any]) -> Holding:
+    """Undo `_fields_of`. The run lock is a file of this node, and `lock` is the cluster's work lock."""
     path, fd, *more = fields["run_lock"]
-    lock = RunLock(path, fd)
-    lock.node_socket, lock.runner_socket, lock.name, lock.is_lent = more
+    run_lock = RunLock(path, fd)
+    run_lock.node_socket, run_lock.runner_socket, run_lock.name, run_lock.is_lent = more
     known = {name: value for name, value in fields.items() if name in Holding._fields}
     return Holding(**known)._replace(
         electorate=decode_record(fields["electorate"]),
-        run_lock=lock,
+        run_lock=run_lock,
         role=_tenancy_of(fields["role"]),
         lock=fields["lock"] and _tenancy_of(fields["lock"]),
     )

@@ -17,7 +17,10 @@ _PR_SET_PDEATHSIG = 1
 def launch(
     argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM
 ) -> RunningCommand:
-    """Start a command in a process group of its own. It ignores the `ignored` signals.
+    """Start a command in a process group of its own.
+
+    The command ignores the signals that were `ignored` when polity started, except a `stop_signal` other than
+    TERM.
 
     Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
     line, nor leaves the child unreaped (`RunningCommand.has_ended`).
@@ -32,7 +35,7 @@ def launch(
     pid = os.fork()
     if pid == 0:
         _exec(words, parent, parent_death, ignored, failure_w)
-    parent_death.release_group_end()
+    parent_death.close_parents_copy()
     os.close(failure_w)
     failure = os.read(failure_r, 16)
     os.close(failure_r)

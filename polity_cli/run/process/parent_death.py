@@ -39,7 +39,7 @@ class ParentDeathSignal:
             fcntl.fcntl(self._group_end, fcntl.F_SETSIG, signal.SIGKILL)
             fcntl.fcntl(self._group_end, fcntl.F_SETFL, os.O_ASYNC)
 
-    def release_group_end(self) -> None:
+    def close_parents_copy(self) -> None:
         """Close the parent's copy of the group's end after the fork, so that only the message holds it."""
         if self._group_end is not None:
             self._group_end.close()

@@ -6,14 +6,14 @@ import signal
 from polity_cli.system import processes
 
 
-def continue_if_stopped(command: int, owner: int) -> None:
-    """Continue a command that was stopped from the terminal. `owner` is the process group of polity.
+def continue_if_stopped(command_pid: int, polity_group: int) -> None:
+    """Continue a command that was stopped from the terminal. It would keep its role, and do no work.
 
     If the command was stopped because it reads from the terminal, it gets the terminal first, provided that
     polity has it. Until then polity keeps the terminal, as other programs of a pipeline may need it.
     """
     try:
-        found = os.waitid(os.P_PID, command, os.WSTOPPED | os.WNOHANG | os.WNOWAIT)
+        found = os.waitid(os.P_PID, command_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
         return  # it has just ended
     if found is None:
@@ -21,10 +21,10 @@ def continue_if_stopped(command: int, owner: int) -> None:
     number = found.si_status
     wants_terminal = number in (signal.SIGTTIN, signal.SIGTTOU)
     if number == signal.SIGSTOP:  # su(1) stops itself like this when its child was stopped
-        others = set(processes.members(command)) - {command}
+        others = set(processes.members(command_pid)) - {command_pid}
         wants_terminal = any(processes.state_of(pid) == "T" for pid in others)
-    if number == signal.SIGTSTP or (wants_terminal and hand_terminal(owner, command)):
-        processes.signal_group(command, signal.SIGCONT)
+    if number == signal.SIGTSTP or (wants_terminal and hand_terminal(polity_group, command_pid)):
+        processes.signal_group(command_pid, signal.SIGCONT)
 
 
 def hand_terminal(owner: int, group: int) -> bool:
