@@ -66,7 +66,7 @@ def send_test(as_json: bool, location: Location) -> int:
             raise Unfit(f"the test message was not delivered: {error}", hint=hint) from None
         try:
             if channel.has_heartbeat:
-                channel.beat()
+                channel.call_heartbeat_url()
         except DeliveryFailed as error:
             text = f"the test message was delivered, but the heartbeat was not: {error}"
             raise Unfit(text, hint=f"check the heartbeat's URL {where}") from None

@@ -58,7 +58,10 @@ def check_command(job: Definition, warn: Warn) -> None:
 
 
 def _syntax_error(job: Definition) -> str:
-    """Have the shell parse the text of --shell, and run nothing. A text may change how its rest is parsed."""
+    """Return the shell's complaint about the text of --shell, or "". Nothing runs.
+
+    The complaint may be a false alarm, as after `shopt -s extglob`.
+    """
     if job.script is None or job.argv[0] not in _CHECKING_SHELLS:
         return ""
     try:

@@ -72,7 +72,7 @@ class Channel:
         else:
             self._post(url, message.text, _TEXT)
 
-    def beat(self) -> None:
+    def call_heartbeat_url(self) -> None:
         """Call the heartbeat's URL."""
         url = self._settings.heartbeat_url
         path = self._settings.heartbeat_url_file

@@ -27,7 +27,10 @@ def answer(state: PeerState, journal: Journal, question: Body) -> Body:
 def ask(
     session: Session, nodes: Collection[str], digest: str | None = None
 ) -> tuple[dict[str, PeerState], list[Incident]]:
-    """Return the states of the nodes that notify, and the incidents of journals that differ from `digest`."""
+    """Return the states of the nodes that notify, and the incidents of journals that differ from `digest`.
+
+    Without a `digest`, return no incidents.
+    """
     states = {}
     incidents: list[Incident] = []
     for node, body in session.ask_agents(nodes, TOPIC, {"digest": digest}, Deadline(ANSWER_S)):

@@ -1,7 +1,7 @@
 """The agent's thread for the table [notify], which drives a `Notifier`.
 
-The status, the receiver and the journal's file each get a thread of their own, because each may hang. If this
-thread hangs or dies nevertheless, the node answers no other voter, and one of them leads.
+The status, the receiver, the heartbeat and the journal's file each get a thread of their own, because each
+may hang. If this thread hangs or dies nevertheless, the node answers no other voter, and one of them leads.
 """
 
 from collections.abc import Callable
@@ -248,9 +248,10 @@ class NotifyService:
         )
 
     def _send_heartbeat(self) -> None:
+        """Tell `heartbeat_url` that a problem would be reported now. This runs in a thread of its own."""
         try:
             with suppress(DeliveryStopped):
-                self._channel.beat()
+                self._channel.call_heartbeat_url()
             self._failed_heartbeats = 0
         except DeliveryFailed as error:
             self._failed_heartbeats += 1

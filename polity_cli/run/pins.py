@@ -56,7 +56,7 @@ def pin_in(session: Session, seat: str, lock: Tenure, deadline: Deadline) -> Pin
         return None
     for entry in session.tenures(lock_of(seat), current=lock, limit=1, deadline=deadline):
         if entry.term == lock.term:
-            _, _, reason = entry.reason.partition(": ")
+            _, _, reason = entry.reason.partition(": ")  # "pinned: REASON"
             return Pin(lock.holder, reason, entry.at)
     return Pin(lock.holder)
 

@@ -55,7 +55,7 @@ class IdleRoles:
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
         self._origins: dict[_Holding, _Origin] = {}
-        self._queue: dict[_Holding, None] = {}
+        self._to_check: dict[_Holding, None] = {}
         """The tenures to check, the one that has waited longest first."""
 
     def find(
@@ -88,7 +88,7 @@ class IdleRoles:
         """Forget the tenures that are over, and put the new ones at the end of the queue."""
         holdings = (_Holding(role, tenure) for role, tenure in tenures.items())
         current = dict.fromkeys(holding for holding in holdings if self._may_be_idle(holding))
-        self._queue = {holding: None for holding in self._queue if holding in current} | current
+        self._to_check = {holding: None for holding in self._to_check if holding in current} | current
         self._origins = {holding: origin for holding, origin in self._origins.items() if holding in current}
         self._idle = {holding: cause for holding, cause in self._idle.items() if holding in current}
 
@@ -102,10 +102,10 @@ class IdleRoles:
         """Drop the roles that work again, and return the roles that seem newly idle."""
         suspects = {}
         with suppress(NoQuorum):
-            for holding in list(self._queue):
+            for holding in list(self._to_check):
                 if not deadline.left_s():
                     break
-                self._queue[holding] = self._queue.pop(holding)  # moves it to the end
+                self._to_check[holding] = self._to_check.pop(holding)  # moves it to the end
                 cause = self._why_idle(session, holding, deadline)
                 if cause is None:
                     self._idle.pop(holding, None)

@@ -5,7 +5,8 @@ To add a kind:
 1. Name it here.
 2. Write a rule that yields it, in the `judge_*.py` for its subject. Add the rule to that file's `_RULES`,
    or call it from that file's `judge_*` function.
-3. List it in docs/status.md, and give it a section in docs/troubleshooting.md.
+3. If it is only another phase of an outage that has a kind already, add it to `notify/subjects.py`.
+4. List it in docs/status.md, and give it a section in docs/troubleshooting.md.
 
 The page, the metrics, `polity doctor` and the notifications then show it too.
 """

@@ -174,20 +174,20 @@ class Survey:
     def _read_queues(self, session: Session, roles: _Roles, leases: Leases) -> _Queues:
         """Read the queues, unless the list of `leases` has them, and add what one voter has missed."""
         deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
-        nodes = dict(
+        waiting = dict(
             leases.waiting or waiting_by_role(session, roles.tenures, deadline, also=roles.service_seats)
         )
         notes = leases.unfit
         if leases.waiting is None:
-            known = {roles.role_of[seat] for seat in roles.service_seats if seat in nodes}
+            known = {roles.role_of[seat] for seat in roles.service_seats if seat in waiting}
             notes = unfit_by_role(session, known, deadline)
         reported = reported_standbys(self.reports, drained=self.marks)
         services = {roles.role_of[seat] for seat in roles.service_seats}
-        for role in sorted(services & nodes.keys()):
-            nodes[role] = complete_queue(
-                session, role, nodes[role], reported.get(role, ()), self.silent, deadline
+        for role in sorted(services & waiting.keys()):
+            waiting[role] = complete_queue(
+                session, role, waiting[role], reported.get(role, ()), self.silent, deadline
             )
-        return _Queues(nodes, notes)
+        return _Queues(waiting, notes)
 
     def _find_idle(self, session: Session, roles: _Roles, leases: Leases) -> dict[str, IdleCause]:
         return self._idle.find(

@@ -269,25 +269,25 @@ class Work(NamedTuple):
         if errors:
             roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
             return f"Work is not being done: {few(list(roles))}"
-        return "; ".join([*self._what_is_done(), *self._exceptions(), *self._warnings()])
+        return "; ".join([*self._what_is_done(), *self._special_states(), *self._warnings()])
 
     def _what_is_done(self) -> Iterator[str]:
         not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING
         services = sum(service.state not in not_at_work for service in self.services)
         jobs = sum(job.state != JobState.PAUSED for job in self.jobs)
         counts = [_counted(count, noun) for count, noun in ((services, "service"), (jobs, "job")) if count]
-        has_exceptions = self.paused or self._starting()
-        if counts and has_exceptions:
+        is_some_work_waiting = self.paused or self._starting()
+        if counts and is_some_work_waiting:
             yield f"All other work is being done: {' and '.join(counts)}"
         elif counts:
             yield f"All work is being done: {' and '.join(counts)}"
-        elif not has_exceptions:
+        elif not is_some_work_waiting:
             yield "No service or job is known"
 
     def _starting(self) -> list[str]:
         return [service.role for service in self.services if service.state == ServiceState.STARTING]
 
-    def _exceptions(self) -> Iterator[str]:
+    def _special_states(self) -> Iterator[str]:
         names_by_state = {
             "starting": self._starting(),
             "paused": [pause.name for pause in self.paused],

@@ -129,7 +129,10 @@ class Group:
         self._observer.wake()  # the signals of the stop may still be on their way
 
     def find_stray(self, over: Stop) -> str:
-        """Return what is here although nothing should be; "" if nothing is, or `over` is set."""
+        """Return what is here although nothing should be; "" if nothing is, or `over` is set.
+
+        The result is also "" if systemd cannot be asked, so it is no proof that the members are gone.
+        """
         members = self._members
         with self._starting, suppress(Unfit, OSError):
             if not over.is_set():

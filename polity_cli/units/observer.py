@@ -28,7 +28,7 @@ class Observer:
         self._changed_s = monotonic()
         self._woken = Stop()
         self._heard: dict[tuple[str, Kind], bytes] = {}
-        listener.subscribe(self._on_signal)
+        listener.subscribe(self._on_systemd_signal)
 
     def look(self) -> dict[str, State]:
         """Return the state of each unit. Raises Unfit."""
@@ -60,7 +60,7 @@ class Observer:
             self._changed_s = monotonic()
         self._states = states
 
-    def _on_signal(self, signal: Signal) -> None:
+    def _on_systemd_signal(self, signal: Signal) -> None:
         if not signal.unit:
             # Any job or reload may have bound a new follower to a member. That can wait for the next look.
             self._valid_until_s = -inf

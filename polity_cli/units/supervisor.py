@@ -51,10 +51,10 @@ class Supervisor(Frontend, Work):
         self._custody: Custody | None = None
         """Of the latest stop, until the work lock's log has been told how that went."""
         self._adoption: Adoption | None = None
-        self._holding: Holding | None = None
+        self._inherited: Holding | None = None
         self._kept_pin: str | None = None
         """The name of a work lock that is still pinned to this node, although its work is gone."""
-        self._patrolled = Stop()
+        self._end_patrol = Stop()
         """Ends the threads that watch over a node without a term."""
 
     @property
@@ -121,7 +121,7 @@ class Supervisor(Frontend, Work):
             except PolityError as error:
                 obstacle = str(error)
                 node.ending.wait(RETRY_S)
-        if obstacle and not self._patrolled.is_set():
+        if obstacle and not self._end_patrol.is_set():
             logger.warning("cannot adopt %s: %s", node.definition.text, obstacle)
         return not obstacle
 
@@ -134,7 +134,7 @@ class Supervisor(Frontend, Work):
         """Continue where the program before this one has left off."""
         node = self._node
         reporter = self._bulletin.reporter
-        holding = self._holding = inherited.holding
+        holding = self._inherited = inherited.holding
         role = node.job.role
         if holding is not None:
             phase = Phase.UP if holding.is_up else Phase.STARTING
@@ -149,7 +149,7 @@ class Supervisor(Frontend, Work):
             with closing(self._new_run()) as run:
                 run.held = held
                 self._check_gone(run.work_under(held))
-            self._holding = None
+            self._inherited = None
         self._finish_term()
         if inherited.was_stopped:
             self._wait_for_start()
@@ -183,14 +183,14 @@ class Supervisor(Frontend, Work):
     def _new_run(self) -> Run:
         node = self._node
         self.stop = Stop(node.ending)
-        self._patrolled = Stop(node.ending)
+        self._end_patrol = Stop(node.ending)
         self._run = Run(node.job, self, node.client, self, self._load_settings, self._bulletin.reporter)
         return self._run
 
     def _stand_by(self, watch: Callable[[Stop], None]) -> None:
         """Stand by, and work for one term. If `watch` returns before a term has begun, so does this."""
         with closing(self._new_run()) as run:
-            self._node.in_background("patrol", partial(_stop_after, watch, self.stop, self._patrolled))
+            self._node.in_background("patrol", partial(_stop_after, watch, self.stop, self._end_patrol))
             try:
                 ended = run.execute()
             except PolityError:
@@ -198,7 +198,7 @@ class Supervisor(Frontend, Work):
                     raise
                 return
             finally:
-                self._patrolled.set()
+                self._end_patrol.set()
         self._check_gone(ended)
 
     def _patrol(self, over: Stop) -> None:
@@ -244,7 +244,7 @@ class Supervisor(Frontend, Work):
     def run(self, held: HeldRole) -> Ended:
         """Take the work lock, or inherit it, and run the members until the term is over."""
         node = self._node
-        holding = self._holding
+        holding = self._inherited
         try:
             custody = self._custody = Custody(node, self._timeout_of_term_s())
         except Unfit as error:
@@ -254,8 +254,8 @@ class Supervisor(Frontend, Work):
             term.inherit(holding, holding.lock)
         elif ended := self._take_lock(term, custody):
             return ended
-        self._patrolled.set()
-        self._kept_pin = None
+        self._end_patrol.set()  # from here on, members are no strays
+        self._kept_pin = None  # the lock has work again
         self._bulletin.show_work(held, is_pinned=custody.holder.is_pinned)
         with showing_command(held.lock.name, term.work_term):
             ended = term.run()
@@ -267,9 +267,9 @@ class Supervisor(Frontend, Work):
 
     def _timeout_of_term_s(self) -> int:
         """Return the time-out of the watchdog device, without a question if work is here. Raises Unfit."""
-        if self._holding is None:
+        if self._inherited is None:
             return self._timeout_s
-        return self._holding.timeout_s if self._holding.lock else self._device_timeout_s()
+        return self._inherited.timeout_s if self._inherited.lock else self._device_timeout_s()
 
     def _take_lock(self, term: Term, custody: Custody) -> Ended | None:
         """Give the custody its lock. Returns how the term has ended if that fails."""
