@@ -110,7 +110,7 @@ def _stored(job: Definition) -> str:
 
 
 def _warn_if_redirected(invocation: Invocation, job: Definition, heading: str) -> None:
-    """Show the stored line where the user sees it. Whoever asks for JSON redirects it on purpose."""
+    """Show the stored line where the user sees it. JSON is redirected on purpose."""
     if invocation.options.as_json or not redirection.is_redirected():
         return
     redirection.repeat_for_user(heading)
