@@ -174,7 +174,9 @@ def _stop_supervisor(tie: Tie, cause: str) -> None:
     members = Members(tie, tie.definition())
     state_of(tie).check_unblocked()
     control.note_stop_cause(tie, cause)
-    stop = partial(systemd.run, "systemctl", "stop", "--", tie.supervisor, timeout_s=None)
+    # Members are bound to the supervisor, so the start of one would otherwise cancel this stop.
+    words = "systemctl", "stop", "--job-mode=replace-irreversibly", "--", tie.supervisor
+    stop = partial(systemd.run, *words, timeout_s=None)
     stopping = run_in_thread("polity stop", stop)
     Stop().wait(members.definition.patience_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout

@@ -385,3 +385,19 @@ def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
     db1.do("systemctl kill --signal=KILL frail")
     assert running(site, "frail", not_on=db1) is db2
     assert "after 1 restart in ten minutes" in db3.do("polity log frail")
+
+
+def test_a_start_of_a_member_cannot_cancel_a_removal(site):
+    """The supervisor itself may be starting a member just then."""
+    db1 = site["db1"]
+    waits = "sh -c 'touch /run/stopping; until test -e /run/go; do sleep 0.1; done'"
+    db1.install(f"{UNITS}/leaving.service", f"{SLEEPS}ExecStop={waits}\n")
+    db1.do("polity service add leaving")
+    db1.do(
+        """polity service remove leaving &
+        until test -e /run/stopping; do sleep 0.1; done
+        systemctl start --no-block leaving || true
+        touch /run/go
+        wait $!"""
+    )
+    assert not db1.runs("leaving.service", "sleep infinity")
