@@ -390,14 +390,14 @@ def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
 def test_a_start_of_a_member_cannot_cancel_a_removal(site):
     """The supervisor itself may be starting a member just then."""
     db1 = site["db1"]
-    waits = "sh -c 'touch /run/stopping; until test -e /run/go; do sleep 0.1; done'"
-    db1.install(f"{UNITS}/leaving.service", f"{SLEEPS}ExecStop={waits}\n")
+    waits = "sh -c 'touch /run/leaving/stops; until test -e /run/leaving/go; do sleep 0.1; done'"
+    db1.install(f"{UNITS}/leaving.service", f"{SLEEPS}RuntimeDirectory=leaving\nExecStop={waits}\n")
     db1.do("polity service add leaving")
     db1.do(
         """polity service remove leaving &
-        until test -e /run/stopping; do sleep 0.1; done
+        until test -e /run/leaving/stops; do sleep 0.1; done
         systemctl start --no-block leaving || true
-        touch /run/go
+        touch /run/leaving/go  # fails unless the stop is still under way
         wait $!"""
     )
     assert not db1.runs("leaving.service", "sleep infinity")
