@@ -399,17 +399,19 @@ class Exchange:
         links = self._voter_links()
         others = [*links, *self._unlinked]
         is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
-        silent = {self._node, *others}
+        # A deferred voter may never be asked, so the process must not wait for its answer.
+        silent = set(others) if is_own_deferred else {self._node, *others}
 
         def on_answer(node: str, answer: bytes | None) -> None:
             nonlocal is_own_deferred
             forward(node, answer)
             silent.discard(node)
-            if not silent:
-                on_done()
             if answer and is_own_deferred:
                 is_own_deferred = False
+                silent.add(self._node)
                 self._ask(process, self._node, message, on_answer)
+            elif not silent:
+                on_done()
 
         for node in others:
             self._ask(process, node, message, on_answer)

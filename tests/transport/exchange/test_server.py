@@ -22,6 +22,7 @@ from polity_cli.transport.exchange.peer_port import _MAX_UNANSWERED, _MAX_UNAUTH
 from polity_cli.transport.exchange.server import _MAX_QUEUED, Exchange
 from polity_cli.transport.exchange.tls import client_context
 from polity_cli.wire import codec
+from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import frame
 from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello, next_answer
 
@@ -440,8 +441,9 @@ def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path,
             serf.tags_of[node][TAG] = str(Endpoint(closed_port, "token", "print"))
         wait_for(lambda: len(first._links) == 2, 20, "the agent to find the others")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
-        link.ask(b"vote for me", [])
+        number = link.ask(b"vote for me", [])
         assert answers(link, 2) == {"n2": None, "n3": None}
+        wait_for(lambda: link.next() == (NOTICE, "", pack([number])), 20, "word that no answer follows")
         with agents(serf, tmp_path, "n2"):
             peer = ("127.0.0.1", Endpoint.of(serf.tags_of["n2"][TAG]))
             wait_for(
