@@ -30,9 +30,10 @@ def nodes(cluster, env):
     return made
 
 
-def knows_of_a_delivery(node):
+def knows_of_a_delivery(node, kind):
     saved = (decode(path.read_bytes()) for path in node.state_dir.glob("*.notify"))
-    return any(it.get("told") for journal in saved for it in journal["incidents"])
+    incidents = [incident for journal in saved for incident in journal["incidents"]]
+    return any(incident.get("told") for incident in incidents if incident.get("kind") == kind)
 
 
 def problems(node):
@@ -94,7 +95,9 @@ def test_a_retry_and_a_transfer_are_silent_and_a_take_over_and_a_lost_quorum_are
                 n1.kill()
                 inbox.wait_for("MOVED take_over")
                 run_on(n3, "pause", "web")
-    wait_for(lambda: knows_of_a_delivery(n3), 60, "n3 to hear of the delivery, which it would else repeat")
+    wait_for(
+        lambda: knows_of_a_delivery(n3, "take_over"), 60, "n3 to hear that it need not repeat the message"
+    )
     n2.kill()
     inbox.wait_for("FAIL no_quorum")
     wait_for(lambda: "about no_quorum" in n3.voter_log.read_text(), 60, "the agent to note the delivery")
