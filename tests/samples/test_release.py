@@ -1,5 +1,7 @@
 """The files of a release work outside the checkout. test_debian.py installs and upgrades Debian's package."""
 
+import os
+import shutil
 import subprocess
 import sys
 
@@ -44,3 +46,48 @@ def test_a_release_is_built_last():
 def test_a_wrong_option_starts_no_step(words):
     done = subprocess.run([ROOT / "scripts/release", *words], capture_output=True, text=True)
     assert (done.returncode, done.stdout) == (2, "")
+
+
+@pytest.fixture
+def release(tmp_path):
+    """Runs the script in a checkout whose steps only print their commands, and fail if those match."""
+    if os.geteuid() != 0:
+        pytest.skip("a release needs root")
+    steps = ("scripts/check", ".ci/run", "scripts/prove", ".venv/bin/python", "scripts/package")
+    copies = ("scripts/release", "polity_cli/version.py", "CHANGELOG.md")
+    for name in (*steps, *copies, "bin/qemu-system-x86_64", "bin/qemu-img"):
+        path = tmp_path / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text('#!/bin/sh\necho "ran $0 $*"\n! echo "$0 $*" | grep -qE "$FAILS"\n')
+        path.chmod(0o755)
+    for name in copies:
+        shutil.copy(ROOT / name, tmp_path / name)
+    idle = tmp_path / "scripts/idle"  # the real one would starve beside other tests
+    idle.write_text('#!/bin/sh\nexec "$@"\n')
+    idle.chmod(0o755)
+    for words in ("init", "add --force .", "-c user.name=test -c user.email=test@localhost commit -m test"):
+        run("git", "-C", tmp_path, *words.split())
+
+    def call(fails):
+        env = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "FAILS": fails}
+        return subprocess.run([tmp_path / "scripts/release"], env=env, capture_output=True, text=True)
+
+    return call
+
+
+def test_a_release_runs_each_step(release):
+    done = release(fails="nothing")
+    ran = [line for line in done.stdout.splitlines() if line.startswith("ran ")]
+    assert done.returncode == 0, done.stderr
+    assert len(set(ran)) == len(run("scripts/release", "--list").splitlines())
+
+
+@pytest.mark.parametrize(
+    ("fails", "first"), [("prove", "prove"), ("netns", "faults"), ("netns|simulation", "simulation")]
+)
+def test_nothing_is_built_after_a_failure_and_the_hint_skips_no_failed_step(release, fails, first):
+    done = release(fails)
+    assert done.returncode == 1
+    assert "ran scripts/prove" in done.stdout
+    assert "ran scripts/package" not in done.stdout
+    assert done.stderr.endswith(f"--from {first}\n")
