@@ -88,6 +88,7 @@ _LONGEST = tuple(
     Path(__file__).parent / name
     for name in (
         "samples/test_debian.py",
+        "samples/test_one_connection.py",
         "samples/test_rejoining.py",
         "samples/test_service.py",
         "cluster/test_run.py",
