@@ -123,7 +123,9 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     assert not is_mounted(db2)
     db2.do("mount --mkdir $(systemctl show --value -p What var-data.mount) /var/data")
     wait_for(lambda: not is_mounted(db2), 30, "the standby to unmount")
-    assert "found that /var/data is still mounted" in db2.run("polity doctor").stdout
+    # The supervisor may look while the kernel has claimed the device, but does not list the mount yet.
+    found = r"found that (/var/data is still mounted|/dev/loop\d+ of /var/data is still in use)"
+    assert re.search(found, db2.run("polity doctor").stdout)
     wait_until_standing_by(db2, "shop")
 
     db1.do(
