@@ -7,7 +7,7 @@ role is lost. So a role gets a `Renewer` too while its beats fail, or a later te
 A renewer costs the voters commits, and may cost all nodes Serf queries. So a late beat gets one
 
 - soon, if the agent reports that the paths to a quorum are broken;
-- as late as the grace allows, if the agent itself is silent: it may be slow, or hang;
+- while the grace still leaves Serf time to repeat queries, if the agent itself is silent: it may hang;
 - never, if the voters are merely slow. They answer beats before anything else.
 """
 
@@ -125,7 +125,9 @@ class Confirmer:
         """When the role gets a renewer if the agent stays silent after `agent_heard_s`."""
         bounds = self.bounds
         agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.patience_s)
-        last_chance_s = self._confirmed_s + bounds.grace_s - max(_BY_SERF_S, bounds.grace_s / 3)
+        # Serf gets most of the time after a beat: just after nodes have died, it can lose each fifth query.
+        for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.beat_s) / 3)
+        last_chance_s = self._confirmed_s + bounds.grace_s - for_serf_s
         return max(self.late_s, agent_missed_s, last_chance_s)
 
     def late_between_beats_s(self) -> float:

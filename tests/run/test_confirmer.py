@@ -229,13 +229,13 @@ def test_slow_voters_get_no_renewer(world, lease_s, dead):
     assert confirmed_s[-1] > 3 * lease_s
 
 
-@pytest.mark.parametrize(("lease_s", "started_s"), [(2, 1.1), (10, 6.5)])
+@pytest.mark.parametrize(("lease_s", "started_s"), [(2, 1.1), (10, 6.17)])
 def test_a_silent_agent_is_waited_for_while_the_grace_leaves_time_for_serf(world, lease_s, started_s):
     world.hold(bounds=Bounds.of_lease(lease_s))
     world.has_notices = False
     world.at(0.4 * lease_s, world.silent.update, NODES)
     world.run(lease_s)
-    assert [renewer.started_s for renewer in world.renewers] == [started_s]
+    assert [renewer.started_s for renewer in world.renewers] == [pytest.approx(started_s, abs=0.01)]
 
 
 def test_a_role_that_goes_on_without_a_quorum_beats_calmly_and_is_confirmed_soon_afterwards(world):
