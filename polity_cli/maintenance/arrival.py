@@ -42,7 +42,7 @@ class Arrival:
         """Whether the service has been up for long enough."""
         self.ends: list[tuple[str, str]] = []
         """Node and cause of each start that has not lasted, newest first."""
-        self._after_term = term
+        self.after_term = term
         self._candidates = set(candidates)
         self._reporting = set(reporting)
         self._hangs = False
@@ -109,7 +109,7 @@ class Arrival:
     def _up_s(self, session: Session, tenure: Tenure) -> float | None:
         """Return for how long the service has been up, or None if it is not."""
         node = tenure.holder
-        if node is None or tenure.term <= self._after_term:
+        if node is None or tenure.term <= self.after_term:
             return None
         leases = session.leases(self.seat, deadline=soon())
         if any(lease.left_s or lease.older_s for lease in leases):
@@ -146,7 +146,7 @@ class Arrival:
         ends = [
             (run.holder, end.reason)
             for end, run in pairwise(log)
-            if run.holder and run.term > self._after_term and not ending_of(end.reason).is_withdrawn
+            if run.holder and run.term > self.after_term and not ending_of(end.reason).is_withdrawn
         ]
         # The log cuts a cause short.
         whole = {node: work.failure for node in dict(ends) for work in self._work_on(session, node)}

@@ -91,8 +91,7 @@ class Evacuation:
             if tenure.holder == self._node and (role, tenure.term) != self._orders.kept
         }
         self._departures.note_held(held)
-        for role in held:  # the recall has not taken effect, or the role was forced back
-            self._services.arrivals.pop(role, None)
+        self._services.note_held(held)
         if not self._orders.force:
             self._services.adopt_failures(session, tenures, self._orders.kept)
         return held

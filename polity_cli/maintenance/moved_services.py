@@ -49,6 +49,8 @@ class MovedServices:
         self._node = node
         self._serving: dict[str, int] = {}
         """The term of each service that the node held at the previous look."""
+        self._returned: dict[str, Arrival] = {}
+        """The services that had left the node, and whose role it holds again."""
         self._settled: set[str] = set()
         """The services of an earlier drain that may have said yes."""
 
@@ -58,6 +60,19 @@ class MovedServices:
 
     def fail(self, seat: str, text: str) -> None:
         self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
+
+    def note_held(self, held: Mapping[str, Tenure]) -> None:
+        """Stop following the services that the node holds, but only for as long as it does.
+
+        A recall may not have taken effect, or a role was forced back. But a drained node's run may also win
+        a role and give it back at once, and the drain then still answers for that service.
+        """
+        for seat, tenure in held.items():
+            arrival = self.arrivals.pop(seat, None)
+            if arrival is not None and tenure.term > arrival.after_term:
+                self._returned[seat] = arrival
+        for seat in sorted(self._returned.keys() - held.keys()):
+            self.arrivals.setdefault(seat, self._returned.pop(seat))
 
     def await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
         """Return an obstacle until each service is up; if this wait `is_last`, until each has stayed up."""

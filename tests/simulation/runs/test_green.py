@@ -28,6 +28,10 @@ def test_a_drain_waits_for_a_service_that_is_on_its_way_back():
     assert simulate(145).outcomes[:2] == ["refused", "returned"]
 
 
+def test_a_drain_still_answers_for_a_service_whose_role_was_back_for_a_moment():
+    assert simulate(192).outcomes[0] == "refused"
+
+
 def test_a_drain_gives_up_on_a_start_that_hangs(monkeypatch):
     monkeypatch.setattr(arrival, "LONGEST_START_S", 20)
     monkeypatch.setattr(Holder, "fail", lambda *_: None)
