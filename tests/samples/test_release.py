@@ -82,6 +82,13 @@ def test_a_release_runs_each_step(release):
     assert len(set(ran)) == len(run("scripts/release", "--list").splitlines())
 
 
+def test_the_emulated_machines_start_when_the_background_steps_have_ended(release):
+    before, _ = release(fails="nothing").stdout.split("== machines")
+    ended = " ".join(line for line in before.splitlines() if line.startswith("ran "))
+    for step in ("scripts/prove", "tests.simulation", "tests.samples.outages"):
+        assert step in ended
+
+
 @pytest.mark.parametrize(
     ("fails", "first"), [("prove", "prove"), ("netns", "faults"), ("netns|simulation", "simulation")]
 )
