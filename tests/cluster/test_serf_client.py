@@ -392,15 +392,17 @@ def test_many_queries_and_threads_share_one_client(pair: DevCluster, client: Ser
 # Logs, figures, keys, coordinates
 
 
-def test_the_log_starts_with_recent_lines_and_is_allowed_once_per_connection(client: SerfClient) -> None:
-    with client.monitor("info") as log:
-        assert "agent: Serf agent starting" in next_of(log, lambda line: "Serf agent starting" in line)
-        with pytest.raises(SerfRequestError, match=r"^Monitor already exists$"):
-            client.monitor()
-    with client.monitor("ERR"):
-        pass
-    with pytest.raises(SerfRequestError, match=r"^Unknown log level: LOUD$"):
-        client.monitor("loud")
+def test_the_log_starts_with_recent_lines_and_is_allowed_once_per_connection(cluster: ClusterFactory) -> None:
+    # A new agent, because Serf keeps only its last 512 lines, and each query adds about five.
+    with cluster(1, voters="none")["n1"].serf() as client:
+        with client.monitor("info") as log:
+            assert "agent: Serf agent starting" in next_of(log, lambda line: "Serf agent starting" in line)
+            with pytest.raises(SerfRequestError, match=r"^Monitor already exists$"):
+                client.monitor()
+        with client.monitor("ERR"):
+            pass
+        with pytest.raises(SerfRequestError, match=r"^Unknown log level: LOUD$"):
+            client.monitor("loud")
 
 
 def test_stats_are_text_by_section(client: SerfClient) -> None:
