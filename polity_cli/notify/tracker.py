@@ -41,6 +41,8 @@ _RECENT_S = 900
 """Leaves a service time to start. An older take-over is no news, as when [notify] has just been set up."""
 _MOST_TAKE_OVERS = 3
 """Of one seat, within `_FLAPPING_S`. The warning `flapping` stands for further ones."""
+_ERRORS_OF_ONE_NODE = (ProblemKind.STRAY, ProblemKind.UNGUARDED)
+"""These errors of a role stay on their node, however well the role runs elsewhere."""
 
 
 class _Suspect(NamedTuple):
@@ -180,7 +182,7 @@ class Tracker:
 
 def _is_from_report(problem: Problem, reports: Mapping[str, bool]) -> bool:
     """Whether the problem is one of a node that reports, so that it would vanish with that node's report."""
-    is_of_node = problem.level is Level.WARNING or problem.kind == ProblemKind.STRAY or not problem.role
+    is_of_node = problem.level is Level.WARNING or problem.kind in _ERRORS_OF_ONE_NODE or not problem.role
     return is_of_node and reports.get(problem.node or "", False)
 
 

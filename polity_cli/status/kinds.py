@@ -4,8 +4,11 @@ To add a kind:
 
 1. Name it here.
 2. Write a rule that yields it, in the `judge_*.py` for its subject. Add the rule to that file's `_RULES`,
-   or call it from that file's `judge_*` function.
+   or call it from that file's `judge_*` function. Kind, role and node identify a problem, so yield each
+   combination once.
 3. If it is only another phase of an outage that has a kind already, add it to `notify/subjects.py`.
+   If it is an error of a role that only one node's report shows, add it to `_ERRORS_OF_ONE_NODE` in
+   `notify/tracker.py`. Otherwise that node's silence causes an all-clear.
 4. List it in docs/status.md, and give it a section in docs/troubleshooting.md.
 
 The page, the metrics, `polity doctor` and the notifications then show it too.

@@ -145,6 +145,14 @@ def test_a_silent_node_is_no_all_clear_for_its_disk():
     assert world.show(60, reports={"n9": True}) == ["WARN", "OK"]
 
 
+@pytest.mark.parametrize("kind", ["stray", "unguarded"])
+def test_an_error_of_one_node_outlasts_its_report(kind):
+    world = World()
+    world.show(60, error(kind, node="n9"), reports={"n9": True})
+    assert world.show(60, services=web("running"), reports={"n9": False}) == ["FAIL"]
+    assert world.show(60, services=web("running"), reports={"n9": True}) == ["FAIL", "OK"]
+
+
 def test_a_take_over_is_told_once_and_frequent_ones_are_damped():
     world = World()
     assert world.show(20, take_overs=moved(world, 1, ago_s=86_400)) == []
