@@ -141,7 +141,7 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
     for state in states.values():
         for caveat in inspection.caveats(definition, state):
             terminal.say(f"warning: {caveat}")
-    for problem, hint in neighbours.left_behind(definition, states, options):
+    for problem, hint in neighbours.advice_on_what_stays(definition, states, options):
         terminal.say(f"warning: {problem}")
         terminal.say(f"  {hint}")
 

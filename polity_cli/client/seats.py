@@ -4,7 +4,7 @@ A seat is an ordinary role: seat 1 is ROLE itself, and the others are `ROLE#2`, 
 caller uses only its first N seats. So callers need not agree on N, and the highest N limits them all.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from polity_cli.client import queries
@@ -80,6 +80,14 @@ def split_seat(name: str) -> tuple[str, int]:
     if role and suffix in map(str, range(2, MAX_SEATS + 1)):
         return role, int(suffix)
     return name, 1
+
+
+def role_of_seat(seat: str, roles: Container[str]) -> str:
+    """Return the role of a seat. A name among the known `roles` is a role itself, even if it ends in `#2`."""
+    if seat in roles:
+        return seat
+    role, _ = split_seat(seat)
+    return role
 
 
 def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:

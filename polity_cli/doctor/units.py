@@ -33,7 +33,7 @@ def _problems_of_members(tie: Tie) -> Iterator[Finding]:
         yield Finding("units", FAIL if flaw.effect == Effect.UNGUARDED else WARN, flaw.text, flaw.hint)
     if any(flaw.effect == Effect.UNFIT for flaw in flaws):  # a missing unit has no neighbours
         return
-    for advice in neighbours.left_behind(definition, states, tie.options()):
+    for advice in neighbours.advice_on_what_stays(definition, states, tie.options()):
         if all(advice.problem != flaw.text for flaw in flaws):
             yield Finding("units", WARN, advice.problem, advice.hint)
 

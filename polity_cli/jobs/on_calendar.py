@@ -60,10 +60,10 @@ def _weekday_names(cron_days: Collection[int]) -> str:
     return ",".join(_WEEKDAYS[index] for index in indexes)
 
 
-def _lines_for_clock_changes(schedule: Schedule, year: int) -> list[str]:
+def _lines_for_clock_changes(schedule: Schedule, first_year: int) -> list[str]:
     """Return lines without a year, in UTC. Times that differ only in their day of the month share one."""
     minutes_by_hour = defaultdict[datetime, set[int]](set)
-    for time in _times_at_clock_changes(schedule, year):
+    for time in _times_at_clock_changes(schedule, first_year):
         minutes_by_hour[time.replace(minute=0)].add(time.minute)
 
     days_by_rest = defaultdict[tuple[str, str], set[int]](set)
@@ -74,24 +74,25 @@ def _lines_for_clock_changes(schedule: Schedule, year: int) -> list[str]:
     return sorted(before + _listed(days, 31) + after for (before, after), days in days_by_rest.items())
 
 
-def _times_at_clock_changes(schedule: Schedule, year: int) -> Iterator[datetime]:
-    """Yield when cron fires for the local times that the clock skips or repeats, in UTC."""
+def _times_at_clock_changes(schedule: Schedule, first_year: int) -> Iterator[datetime]:
+    """Yield when cron fires for the local times that the clock skips or repeats in `_YEARS` years, in UTC."""
     fields = schedule_of(schedule.line)
     zone = schedule.tzinfo
-    for first, end in _odd_times(zone, year):
+    for first, end in _skipped_or_repeated(zone, first_year):
         for local in CronSim(fields, first - timedelta(seconds=1)):
             if local >= end:
                 break
             yield from firing_times(local.replace(tzinfo=zone), is_fixed=has_fixed_time(fields))
 
 
-def _odd_times(zone: tzinfo, year: int) -> Iterator[tuple[datetime, datetime]]:
+def _skipped_or_repeated(zone: tzinfo, first_year: int) -> Iterator[tuple[datetime, datetime]]:
     """Yield the ranges of local time that the clock skips or repeats. `zoneinfo` does not list them."""
 
     def offset_at(at: int) -> timedelta:
         return datetime.fromtimestamp(at, zone).utcoffset() or timedelta()
 
-    for day, next_day in pairwise(range(_start_of(year), _start_of(year + _YEARS), DAY_S)):
+    days = range(_start_of(first_year), _start_of(first_year + _YEARS), DAY_S)
+    for day, next_day in pairwise(days):
         before = offset_at(day)
         after = offset_at(next_day)
         if before != after:

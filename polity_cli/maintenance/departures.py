@@ -63,16 +63,18 @@ class Departures:
 
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Find commands that lost their roles before this drain looked, as by an earlier drain."""
-        listed = None
+        listed = []
+        is_complete = False
         with suppress(NoQuorum):  # voters of earlier versions list no leases
             answers = session.list_leases(deadline=Deadline(ANSWER_S))
             listed = [lease for leases in answers for lease in leases]
-        named = [lease for lease in listed or () if lease.role != ELECTORATE]
+            # A list that is cut has a lease of ELECTORATE in place of the shortest, which are those sought.
+            is_complete = all(lease.role != ELECTORATE for lease in listed)
+        named = [lease for lease in listed if lease.role != ELECTORATE]
         for lease in named:
             if lease.node == self._node and not (is_place(lease.role) or is_lock(lease.role)):
                 self._seen.add((lease.role, lease.term))
-        # A list that does not fit into a message loses the shortest leases, and those are the ones sought.
-        if named != listed:
+        if not is_complete:
             self._asked |= {(lease.role, lease.term) for lease in named}
             self._ask_role_by_role(session, tenures)
 

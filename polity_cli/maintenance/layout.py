@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 
 from polity_cli.client.reports import alive_nodes, read_reports, why_not_take_over
-from polity_cli.client.seats import split_seat
+from polity_cli.client.seats import role_of_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.drain_marks import drained_in
@@ -52,10 +52,11 @@ class Layout:
         return options is not None and move.source in options.holders and move.target in options.standbys
 
     def _seats_by_role(self) -> dict[str, list[str]]:
+        """Return the held seats of each service that is not paused, and note the paused services."""
         uses = uses_in(self.tenures)
         seats = defaultdict(list)
         for seat, tenure in services_in(self.tenures).items():
-            role = seat if seat in uses else split_seat(seat)[0]
+            role = role_of_seat(seat, uses)
             if self.tenures.get(role, VACANT).is_paused:
                 self.notes[role] = "is paused"
             elif not (tenure.is_vacant or tenure.is_paused):

@@ -73,10 +73,11 @@ class Standbys:
         """Why none is ready, as the end of a sentence about the role."""
         if self.nodes:
             return f"stays until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
+        lack = f"has no standby on {self._only}" if self._only else "has no other standby"
         if not self.unfit:
-            return "has no other standby"
+            return lack
         causes = [f"{node} is unfit, because {why}" for node, why in self.unfit.items()]
-        return f"has no other standby ({'; '.join(causes[:_WATCHED])})"
+        return f"{lack} ({'; '.join(causes[:_WATCHED])})"
 
     def _read_places(self, session: Session, drained: Collection[str]) -> list[tuple[str, Place]]:
         """Return the places that count, each with the role in whose queue it is."""

@@ -99,7 +99,10 @@ class StatusReader:
 
 
 def _retries(view: View) -> dict[str, Retries]:
-    """Return the retries of each job. If nodes differ, the most count: any node may make the next attempt."""
+    """Return each job's options for retries.
+
+    If nodes differ, the node with the most retries decides, because any node may make the next attempt.
+    """
     by_job: dict[str, Retries] = {}
     for report in view.reports.values():
         for work in report.work:

@@ -30,7 +30,7 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             services |= {seat.name for seat in facts.seats}
             for seat in facts.seats:
                 if seat.is_held:
-                    yield from _of_seat(facts.role, seat)
+                    yield from _take_overs_of_seat(facts.role, seat)
     for change in changes:
         if change.role in services or change.holder is None or change.holder == change.previous_holder:
             continue
@@ -41,8 +41,11 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             )
 
 
-def _of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
-    """Yield all take-overs in the log, because a role may move twice between two looks."""
+def _take_overs_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
+    """Yield all take-overs in the seat's log, because a role may move twice between two reads.
+
+    A return to the same node counts only after an outage.
+    """
     for found in interruptions(seat.log):
         if (successor := found.successor) is None:
             continue

@@ -76,11 +76,13 @@ def give_back(session: Session, settings: Settings, roles: Container[str] | None
 
 
 def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
-    """Give back the role that an earlier run may hold, before a new run stands for it. Raises PolityError.
+    """Give back the role that the run file names, and empty the file. Raises PolityError.
 
-    Otherwise an old election could win the role later, or the role could be given back as released while the
-    next command already runs. Returns the term up to which all commands of the role have ended on this node,
-    as far as that is known.
+    A run calls this before it stands, for an earlier run, and when it abandons an election of its own that is
+    in doubt. Otherwise that election could win the role later, or the role could be given back as released
+    while the next command already runs.
+
+    Returns the term up to which all commands of the role have ended on this node, as far as that is known.
     """
     record = lock.record()
     if record is None:
@@ -89,7 +91,7 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     with suppress(NotFounded):
         _recall(session, record, deadline)
         has_ended = _is_ended_block(session, record, deadline)
-    if _can_search_for_command(lock, record):
+    if _can_search_for_command(lock, record):  # never for a block
         has_ended = not of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
     lock.clear()
     return record.term if has_ended else 0

@@ -54,7 +54,7 @@ class Reporter:
     def is_unfit(self) -> bool:
         """Whether the agent knows something that speaks against a start on this node."""
         with self._lock:
-            self._read()
+            self._poll_link()
             return self._is_unfit
 
     def connect(self, session: Session, role: str) -> None:
@@ -185,25 +185,25 @@ class Reporter:
     def _reconnect(self) -> AgentLink | None:
         """Connect unless the link is open, and return a new link. A call to Serf must not hold the lock."""
         with self._lock:
-            if self._read():
+            if self._poll_link():
                 return None
         dialer = self._client.dialer
         if not dialer.has_reports:
             return None
         link = dialer.report_link(dialer.agent(self._client.settings, self._node), self._node)
         with self._lock:
-            if self._read() or self._closed.is_set() or not link.is_open:
+            if self._poll_link() or self._closed.is_set() or not link.is_open:
                 link.close()
                 return None
             self._link = link
             self._send()
         return link
 
-    def _read(self) -> bool:
+    def _poll_link(self) -> bool:
         """Take the agent's replies. Returns whether the link is open."""
         link = self._link
         if link is None:
-            self._is_unfit = False  # nothing could ever clear it
+            self._is_unfit = False  # there has never been an agent, whose reply could clear it
             return False
         link.notice_hang_up()  # so that no send waits for an agent that hangs
         while reply := link.next():
@@ -223,7 +223,7 @@ class Reporter:
 
     def _send(self) -> None:
         """Send the whole report, if the link is open. The caller has the lock."""
-        if self._link is not None and self._read():
+        if self._link is not None and self._poll_link():
             work = self._work._replace(phase_s=monotonic() - self._since_s)
             self._link.ask(question(TELL, work.data()), [self._node])
             self._work = self._work._replace(failure="")  # the agent keeps it, until somebody clears it

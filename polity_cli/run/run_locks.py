@@ -209,7 +209,10 @@ def lock_run(
 def term_of_block(
     state_dir: str, namespace: str, node: str, role: str, *, agent: str, lender: AgentFiles | None
 ) -> int:
-    """Return the term of the block that has one of the role's locks while the other is free; otherwise 0."""
+    """Return the term of the Python block that has one of the role's two locks while the other is free, or 0.
+
+    If the lease of that term is over, the block is frozen, and the caller may take the free lock.
+    """
     names = [
         name for name in (role, role + _SPARE) if _is_bound(_runner_socket(namespace, node, name, agent))
     ]

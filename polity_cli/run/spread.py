@@ -15,7 +15,7 @@ from math import inf
 from time import monotonic
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
+from polity_cli.client.seats import role_of_seat, split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, tenures_in_ledger
 from polity_cli.config.failover import MAX_PRIORITY
@@ -182,7 +182,7 @@ def _successions(
     """Return who would take these seats of `holder` over, as far as anybody would."""
     queues = {}
     for seat in seats:
-        role = seat if seat in uses else split_seat(seat)[0]
+        role = role_of_seat(seat, uses)
         queues[seat] = queue_of(session, role, deadline=deadline) or RoleQueue()
     nodes = {place.node for queue in queues.values() for place in queue.places}
     alive = {node for node, status in session.status_of(nodes).items() if status == "alive"}

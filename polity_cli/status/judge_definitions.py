@@ -37,7 +37,7 @@ def _differences(facts: RoleFacts) -> list[str]:
     services = [found for found in facts.reported if found.work.kind == Kind.SERVICE]
     running = [found for found in services if found.work.is_running]
     jobs = [found for found in facts.reported if found.work.origin == Origin.TIMER]
-    values = _basics(running, jobs)
+    values = _basic_settings(running, jobs)
     for name, by_node in _options([*running, *jobs]).items():
         if not _differ(values.get(name, {})):
             values[name] = by_node
@@ -48,8 +48,11 @@ def _differ(by_node: Mapping[str, str]) -> bool:
     return len(set(by_node.values())) > 1
 
 
-def _basics(services: Sequence[Reported], jobs: Sequence[Reported]) -> dict[str, dict[str, str]]:
-    """Return what is known of each version, by name and node. An earlier one has no --prefer or --with."""
+def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> dict[str, dict[str, str]]:
+    """Return the settings that can be compared without `options`, by name and node.
+
+    Earlier versions of polity report no `options`. They also lack --prefer and --with, which count as unset.
+    """
     ties = [found for found in services if found.work.origin == Origin.TIE]
     return {
         "members": {found.node: _members(found.work) for found in ties},

@@ -72,6 +72,7 @@ def _services(works: Mapping[str, WorkReport]) -> set[str]:
 def _hidden_jobs(
     ties: Mapping[str, Mapping[str, WorkReport]], reports: Mapping[str, NodeReport]
 ) -> Iterator[Problem]:
+    """Yield an error for each job that can never run, because a tie has the same role."""
     jobs = {work.role for report in reports.values() for work in report.work if work.origin == Origin.TIMER}
     for role in sorted(jobs & ties.keys()):
         text = f"the job {role} cannot run, because a service on {', '.join(ties[role])} has its role"

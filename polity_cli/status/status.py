@@ -167,13 +167,13 @@ class Status:
         except NoQuorum:
             self._survey.ask_nodes(session)
             if self._confirmed_at is None:
-                self._update_roles(session, own_voter.tenures(session))
+                self._update_roles(session, own_voter.tenures(session), has_quorum=False)
             raise
         self._confirmed_at = int(time())
         self._survey.ask_nodes(session)
         if voters and any(row.node == session.node and not row.answers for row in voters.voters):
             session.ignore_ledger()
-        self._update_roles(session, tenures)
+        self._update_roles(session, tenures, has_quorum=True)
 
     def _follow_polity(self, polity: bytes) -> None:
         """Forget all roles if the polity is another one, whose terms are unrelated."""
@@ -189,8 +189,9 @@ class Status:
             return _ROLES_S
         return _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
 
-    def _update_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        self._facts = self._survey.update(session, tenures, may_ask=self._confirmed_at is not None)
+    def _update_roles(self, session: Session, tenures: Mapping[str, Tenure], *, has_quorum: bool) -> None:
+        """Rebuild the facts, the addresses of holders and voters, and the roles' JSON."""
+        self._facts = self._survey.update(session, tenures, may_ask=has_quorum)
         members = {node.name: node for node in session.last_members}
         holders = {tenure.holder for tenure in tenures.values()}
         voters = {voter.node for voter in session.electorate().voters}

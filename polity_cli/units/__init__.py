@@ -16,7 +16,12 @@ To add a kind of member:
   `tie.py` accept its name. mypy then names each `match` that needs a case: the check of `add`, the flaws, the
   drop-in, the proof that it is gone, and its removal.
   mypy cannot name what is particular to disks, such as the need for a fence. For that, review each use of
-  `is_mount`, `.mounts`, `.services` and ".mount", also in `wire/ties.py`.
-- Otherwise follow the addresses: a field of `Definition` and an option of `Line`, a keeper in `Members`, its
-  start in `Group`, its end in `Removal._sweep`, and a line in `last_resort.sh`.
+  `is_mount`, `.mounts`, `.services`, ".mount" and ".service", also in `wire/` and `status/`.
+- Otherwise follow the addresses:
+    1. An option in `cli/service_options.py` and in `Line`, and a field of `Definition`. Count it in `members`
+       and in `is_plain`: the standbys of a plain tie may be of a version that ignores the work lock.
+    2. A keeper in `Members`, and its start in `Group`, which `custody.py` calls.
+    3. Its end in `removal.py`, and in `last_resort.sh`, whose arguments come from `unit_texts.py`.
+    4. Review each further use of `.addresses` and `address_keeper`. `wire/ties.py` and
+       `status/judge_definitions.py` take each member with a "/" for an address.
 """

@@ -34,9 +34,9 @@ class Address:
         self.ip: IP = self.with_prefix.ip
         self.card_name = card_name
         subnet = self.with_prefix.network
-        is_edge = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
+        is_network_or_broadcast = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
         is_special = self.ip.is_loopback or self.ip.is_multicast or self.ip.is_link_local
-        if is_edge or is_special or self.ip.is_unspecified or "%" in text:
+        if is_network_or_broadcast or is_special or self.ip.is_unspecified or "%" in text:
             raise BadInput(f"{text} cannot be the address of a service", hint=_EXAMPLE)
 
     def __str__(self) -> str:

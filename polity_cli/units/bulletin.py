@@ -41,7 +41,7 @@ class Bulletin:
         self._node = node
         self._unfit = UnfitStandby(frontend)
         self._status = ""
-        self._noted = ""
+        self._last_why = ""
         self._is_pinned = False
 
     def show(self, status: str, level: int = DEBUG) -> None:
@@ -90,9 +90,12 @@ class Bulletin:
             self._unfit.withdraw_earlier(session, node.job.role)
 
     def _tell_voters(self, why: str) -> None:
-        """Leave a short note on why this node does not stand by, since a node with a hook has no report."""
-        earlier = self._noted
-        self._noted = why
+        """Keep a note on why this node does not stand by, and give back seats that were transferred here.
+
+        An empty `why` withdraws the note. The note is for nodes with a hook, which have no report.
+        """
+        earlier = self._last_why
+        self._last_why = why
         if not (why or self._unfit.is_noted):
             return
         with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:

@@ -108,7 +108,7 @@ class Custody:
     def hear(self) -> None:
         """Take the latest answers, and follow the lock into a later tenure of this node."""
         self.renewals.step()
-        self.holder.take_notices()  # the role's holder says the same
+        self.holder.take_notices()  # discarded, because the role's `Holder` gives the same notices
         later = self.renewals.other_tenure
         if later is not None and not self.holder.lost:
             logger.debug(

@@ -80,14 +80,14 @@ class Mount:
         self._seen = frozenset()  # the kernel gives these numbers to other file systems now
         return ""
 
-    def evict(self, number: int | None) -> None:
+    def evict(self, signal_number: int | None) -> None:
         """Send this signal, if any, to the users of the file system, and try to unmount all its copies."""
         for namespace in mount_table.namespaces():
             points = self._copies_in(namespace)
-            if points and number is not None:
+            if points and signal_number is not None:
                 users = [pid for pid in namespace.pids if _may_evict(pid, points)]
-                logger.debug("sending signal %d to the users of %s: %s", number, self.point, users)
-                processes.signal_all(users, number)
+                logger.debug("sending signal %d to the users of %s: %s", signal_number, self.point, users)
+                processes.signal_all(users, signal_number)
             for point in reversed(points):
                 _try_to_unmount(point, namespace)
 

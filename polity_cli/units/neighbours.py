@@ -31,10 +31,13 @@ class _Neighbour(NamedTuple):
     member: str
 
 
-def left_behind(
+def advice_on_what_stays(
     definition: Definition, states: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
-    """Yield what does not move with the role. `options` are those of the supervisor. Raises Unfit."""
+    """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
+
+    `states` are those of the tie's units. The supervisor's `options` go into the suggested lines.
+    """
     moving = systemd.closure(definition.units, ["BoundBy"], _PROPERTIES)
     yield from _needed_units(definition, moving, options)
     yield from _dependent_units(definition, moving, options)

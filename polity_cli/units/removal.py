@@ -190,8 +190,8 @@ class Removal:
         self._ask_systemd(name, state)
         if left and name in self._members.definition.mounts:
             self._evict(name, state)
-        elif left and is_down(state):  # only a named mount may cost other processes their lives
-            self._try(name, "unmount", partial(self._members.mount(name).evict, None))
+        elif left and is_down(state):  # a follower, whose users are not signalled
+            self._try(name, "unmount", partial(self._members.mount(name).evict, signal_number=None))
         return left
 
     def _remove_service(self, name: str, state: State) -> str:

@@ -44,8 +44,8 @@ class Supervisor(Frontend, Work):
         self._node = node
         self._load_settings = load_settings
         self._bulletin = Bulletin(node, self)
-        self._timeout_s = 0
-        """Of the watchdog device, as of the latest check."""
+        self._watchdog_timeout_s = 0
+        """As of the latest check."""
         self._run: Run | None = None
         self._term: Term | None = None
         self._custody: Custody | None = None
@@ -114,7 +114,7 @@ class Supervisor(Frontend, Work):
         obstacle = "that has taken too long"
         while patience.left_s() and not node.ending.is_set():
             try:
-                self._timeout_s = self._device_timeout_s()
+                self._watchdog_timeout_s = self._device_timeout_s()
                 with node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
                     obstacle = attempt.obstacle(session)
                 break
@@ -161,7 +161,7 @@ class Supervisor(Frontend, Work):
         while not self._node.ending.is_set():
             self._obey(Inheritance())
             try:
-                self._timeout_s = self._check_fit()
+                self._watchdog_timeout_s = self._check_fit()
                 logger.debug("%s: stands by, because no member is here and the node is fit", self._role)
                 break
             except Unfit as error:
@@ -215,7 +215,7 @@ class Supervisor(Frontend, Work):
 
     def _why_not_stand_by(self, over: Stop) -> str:
         """Return what has changed since this node began to stand by, or "". Raises Unfit."""
-        if self._check_fit() != self._timeout_s:
+        if self._check_fit() != self._watchdog_timeout_s:
             return "the time-out of the watchdog device has changed"
         if self._has_kept_pin_ended():
             return "the pin of its work lock has ended"
@@ -268,7 +268,7 @@ class Supervisor(Frontend, Work):
     def _timeout_of_term_s(self) -> int:
         """Return the time-out of the watchdog device, without a question if work is here. Raises Unfit."""
         if self._inherited is None:
-            return self._timeout_s
+            return self._watchdog_timeout_s
         return self._inherited.timeout_s if self._inherited.lock else self._device_timeout_s()
 
     def _take_lock(self, term: Term, custody: Custody) -> Ended | None:

@@ -194,7 +194,7 @@ class Attempts:
         until_s = monotonic() + patience_s
         if patience_s > 0:
             self._frontend.report(f"{why}; waiting {patience_s:.0f} s for another node to start")
-        with self._following():
+        with self._closing_follower():
             while True:
                 with suppress(*_PASSING), self._session() as session:  # in doubt, report
                     if used := refusal(session, job._replace(role=self._role)):
@@ -210,7 +210,7 @@ class Attempts:
     def _for_rerun(self) -> Job:
         """Return the job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
         job = self._job
-        with suppress(NotFounded), self._following(), self._session() as session:
+        with suppress(NotFounded), self._closing_follower(), self._session() as session:
             self._look(session)
         tenure, runs = self.progress
         if not tenure.has_had(job.slot):
@@ -228,7 +228,7 @@ class Attempts:
         """Wait until this node should make an attempt. Raises PolityError if there will be none."""
         failures = 0
         has_news = True
-        with self._following():
+        with self._closing_follower():
             while True:
                 try:
                     with self._session() as session:
@@ -367,7 +367,7 @@ class Attempts:
 
     @contextmanager
     def _session(self) -> Iterator[Session]:
-        """Borrow a session, and begin to follow the role. Use this within `_following`."""
+        """Borrow a session, and begin to follow the role. Use this within `_closing_follower`."""
         job = self._job
         with (
             self._frontend.session(self._client, job.timeout_s) as session,
@@ -380,8 +380,8 @@ class Attempts:
             yield session
 
     @contextmanager
-    def _following(self) -> Iterator[None]:
-        """Stop following the role at the end of the block."""
+    def _closing_follower(self) -> Iterator[None]:
+        """Close the follower that `_session` may open within this `with` block."""
         try:
             yield
         finally:

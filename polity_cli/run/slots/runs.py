@@ -205,9 +205,10 @@ def judged_by_lease(
     if own_voter.running_lease(session, role):
         return list(runs)  # this spares the other voters a query for each healthy command
     leases = session.leases(role, deadline=deadline)
-    # A run records its lease before it uses its slot. But a change of the electorate drops the leases' names.
-    is_dropped = current.is_leased and not any(lease.left_s or lease.older_s for lease in leases)
-    if not is_dropped and not lease_is_over(current, leases):
+    # A run records its lease before it uses its slot, so a lease that no voter has is over. `lease_is_over`
+    # alone would miss a lease whose role and holder a change of the electorate has not handed on.
+    has_no_running_lease = current.is_leased and not any(lease.left_s or lease.older_s for lease in leases)
+    if not has_no_running_lease and not lease_is_over(current, leases):
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:
         return list(runs)  # the command may have ended well since the log was read
