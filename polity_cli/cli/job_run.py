@@ -14,6 +14,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.jobs import install, manual
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.command_runs import RunOutcome
 from polity_cli.run.slots.attempts import split_attempt
 
 _STDOUT, _STDERR = 1, 2
@@ -50,7 +51,7 @@ def _print_result(invocation: Invocation, role: str, report: Mapping[str, Any]) 
     text = report["reason"] or f"{role} ended with {code}"
     if code == 0:
         return invocation.report(Answer(data, note=f"polity: {text}"))
-    has_unit_said_why = report["outcome"] == "not_started"
+    has_unit_said_why = report["outcome"] == RunOutcome.NOT_STARTED
     return invocation.report(Answer(data, error=_error(text, code)), is_error_shown=has_unit_said_why)
 
 

@@ -14,7 +14,7 @@ from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
-from polity_cli.run.command_runs import CommandRuns, check_machine, leaves_work_undone, result_of
+from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import not_started
 from polity_cli.run.reasons import ending_of
@@ -79,7 +79,7 @@ def _content(
 ) -> dict[str, object]:
     """Return the report. It is about the last run that has started the command, or else about the latest."""
     run = runs.latest
-    outcome = "not_started"
+    outcome = RunOutcome.NOT_STARTED
     cause = None
     if runs.started is not None:
         run = runs.started.run

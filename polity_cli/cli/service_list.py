@@ -7,13 +7,13 @@ from typing import NamedTuple
 import click
 
 from polity_cli.cli.answer import Answer
-from polity_cli.cli.blocked import blocking_node
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.terminal import columns, printable
 from polity_cli.client.drains import is_drained, seems_drained
 from polity_cli.client.reports import read_reports, why_unfit
 from polity_cli.client.session import Session
+from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.spread import is_home

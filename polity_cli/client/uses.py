@@ -70,7 +70,7 @@ def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline)
 
 
 def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
-    """Programs forget many locks, and a list for each would take long."""
+    """Return False if this node's ledger shows that the role has no record, so that no query is needed."""
     if session.ledger is None or not has_voting_ledger(session, deadline):
         return True
     stem = uses.stem_of(role)

@@ -7,6 +7,7 @@ from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.survey import Survey
 from polity_cli.system.clock import Deadline
 
@@ -35,7 +36,8 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
         for name, reason, _ in found if is_confirmed else ():
             yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")
     for problem in work.problems:
-        if (is_confirmed and problem.kind != "cannot_write") or problem.kind == "holder_gone":
+        is_shown = is_confirmed or problem.kind == ProblemKind.HOLDER_GONE
+        if is_shown and problem.kind != ProblemKind.CANNOT_WRITE:
             yield Finding(
                 "roles" if problem.role or not problem.node else "nodes", WARN, problem.text, problem.hint
             )

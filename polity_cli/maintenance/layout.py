@@ -104,8 +104,9 @@ class Layout:
             return "it is drained"
         if why := why_not_take_over(self._reports.get(node, NodeReport()), [role]):
             return f"it is unfit, because {why}"
-        if any(work.phase in (Phase.ENDED, Phase.STOPPED) for work in self._work_on(role, node)):
+        if any(work.has_withdrawn for work in self._work_on(role, node)):
             return "it does not stand by"  # its place has not lapsed yet
+        # A rebalance is optional, so it asks for more than a drain or a take-over can.
         if lacking := self._jobs_left_behind(role, node):
             return f"it lacks the job {min(lacking)}"
         return ""

@@ -153,5 +153,4 @@ class MovedServices:
 def _has_failed(end: HistoryEntry) -> bool:
     """Return whether a run has given its role back although nobody had asked it to stop."""
     ending = ending_of(end.reason)
-    is_by_run = ending.cause not in (Cause.LEASE_OVER, Cause.HOLDER_GONE)
-    return end.holder is None and is_by_run and ending.is_unplanned
+    return end.holder is None and ending.is_unplanned and not ending.is_by_others

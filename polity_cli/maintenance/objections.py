@@ -152,7 +152,7 @@ class Objections:
                     continue
                 if tenures.get(lock_of(work.seat), VACANT).holder == self._node:
                     continue  # the work may still be here, for which the evacuation has the better words
-                if state := _unproven_start(node, work, fit_here[work.role], tenures):
+                if state := _why_not_up(node, work, fit_here[work.role], tenures):
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it stands by for {work.role}, which {state} on {node}",
                         hint=f"wait until {work.role} is up; `polity status` shows what it is waiting for",
@@ -176,7 +176,7 @@ def _has_no_flaw(work: WorkReport) -> bool:
     return not (work.failure or work.why) and work.phase != Phase.STOPPED
 
 
-def _unproven_start(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
+def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
     """Return why `work` on `node` may yet need the standby `here`, as a phrase about the service; or ""."""
     if work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S):
         return "is starting"

@@ -75,7 +75,7 @@ class Rebalance:
             patience.until(self._begin_next_move)
 
     def _look(self, session: Session) -> Layout:
-        """No seat moves twice, so the command ends even if others keep changing things."""
+        """Read the layout. No seat moves twice, so the command ends even if others keep changing things."""
         layout = Layout(session, settled={move.seat for move in self.moves})
         self.load = layout.load
         self.notes = layout.notes

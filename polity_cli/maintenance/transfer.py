@@ -53,7 +53,10 @@ def check_target(
 def _check_standby(
     session: Session, role: str, name: str, tenure: Tenure, to: str, deadline: Deadline
 ) -> str:
-    """`role` is spelt as it was typed, and `name` as the voters know it."""
+    """Raise BadInput if no run on `to` could take the seat over. Return a warning if that is in doubt.
+
+    `role` is spelt as it was typed, and `name` as the voters know it.
+    """
     base, _ = split_seat(name)
     presence = standby_on(session, name, tenure, to, deadline)
     start = f"start `polity run --wait {shell_word(role)}` on {to}"

@@ -50,8 +50,6 @@ def _take_overs_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
         if (successor := found.successor) is None:
             continue
         holder = str(successor.holder)
-        # A node that is back from a power cut gives its roles back as those of killed runs.
-        is_outage = found.ending.is_lost_lease or found.ending.cause is Cause.KILLED
-        if holder != found.node or is_outage:
+        if holder != found.node or found.ending.may_be_outage:
             previous = found.node or "its previous holder"
             yield TakeOver(role, seat.name, successor.term, holder, previous, successor.at, found.reason)

@@ -1,6 +1,7 @@
 """The runs that one `polity run` makes for its command, and their results."""
 
 from collections.abc import Callable
+from enum import StrEnum
 from time import time
 from typing import NamedTuple
 
@@ -18,10 +19,18 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.disks import hung_disk
 
 
+class RunOutcome(StrEnum):
+    """What has become of the command of a run that has held its role."""
+
+    NOT_STARTED = "not_started"
+    LOST = "lost"
+    RAN = "ran"
+
+
 class Result(NamedTuple):
     """The keys `outcome`, `exit_code` and `reason` of `polity run --report`."""
 
-    outcome: str
+    outcome: RunOutcome
     code: int
     reason: str
 
@@ -104,14 +113,14 @@ def _slot_run(run: Run, ended: Ended) -> SlotRun:
 def result_of(ended: Ended) -> Result:
     """Return the result of a run that has held its role."""
     if ended.unstarted:
-        return Result("not_started", ended.code, ended.unstarted)
+        return Result(RunOutcome.NOT_STARTED, ended.code, ended.unstarted)
     if ended.lost:
-        return Result("lost", ROLE_LOST, ended.lost)
+        return Result(RunOutcome.LOST, ROLE_LOST, ended.lost)
     if ended.unhealthy:
-        return Result("ran", UNHEALTHY, ended.reason)
+        return Result(RunOutcome.RAN, UNHEALTHY, ended.reason)
     if ended.stopped_by or ended.timed_out_s:
-        return Result("ran", ended.code, ended.reason)
-    return Result("ran", ended.code, "")
+        return Result(RunOutcome.RAN, ended.code, ended.reason)
+    return Result(RunOutcome.RAN, ended.code, "")
 
 
 def leaves_work_undone(error: PolityError) -> bool:

@@ -18,7 +18,8 @@ from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 from polity_cli.system.processes import of_environment
 
-_FIRST_RETRY_S, _LONGEST_RETRY_S = 1.0, 10.0
+_FIRST_RETRY_S = 1.0
+_LONGEST_RETRY_S = 10.0
 """The agent looks once a second, and a waiter on another node should not wait long after an outage."""
 
 

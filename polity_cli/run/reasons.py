@@ -106,21 +106,23 @@ class _Means(Flag):
     LOST_LEASE = auto()
     RETRY = auto()
     WITHDRAWN = auto()
+    OUTAGE = auto()
+    BY_OTHERS = auto()
 
 
 _CRASH = _Means.FAILURE | _Means.UNPLANNED | _Means.RETRY
-_LOSS = _Means.LOST_LEASE | _Means.UNPLANNED | _Means.RETRY
+_LOSS = _Means.LOST_LEASE | _Means.OUTAGE | _Means.UNPLANNED | _Means.RETRY
 _MEANINGS = {
     Cause.ENDED: _CRASH,
     Cause.TIMED_OUT: _CRASH,
     Cause.UNHEALTHY: _CRASH,
-    Cause.KILLED: _CRASH,
+    Cause.KILLED: _CRASH | _Means.OUTAGE,
     Cause.DETACHED: _Means.FAILURE | _Means.UNPLANNED,
     Cause.NOT_STARTED: _Means.FAILURE,
-    Cause.LEASE_OVER: _LOSS,
+    Cause.LEASE_OVER: _LOSS | _Means.BY_OTHERS,
     Cause.UNCONFIRMED: _LOSS | _Means.WITHDRAWN,
     Cause.LOCK_LOST: _LOSS | _Means.WITHDRAWN,
-    Cause.HOLDER_GONE: _LOSS | _Means.WITHDRAWN,
+    Cause.HOLDER_GONE: _LOSS | _Means.WITHDRAWN | _Means.BY_OTHERS,
     Cause.WATCHDOG_KILLED: _Means.UNPLANNED | _Means.RETRY | _Means.WITHDRAWN,
     Cause.STOPPED: _Means.RETRY,
     Cause.DRAINED: _Means.RETRY | _Means.WITHDRAWN,
@@ -165,6 +167,16 @@ class Ending(NamedTuple):
         """Whether the role was withdrawn from a run that may have been alive and well."""
         return self._means(_Means.WITHDRAWN)
 
+    @property
+    def may_be_outage(self) -> bool:
+        """Whether the node may have been cut off or down. After a power cut, its runs count as killed."""
+        return self._means(_Means.OUTAGE)
+
+    @property
+    def is_by_others(self) -> bool:
+        """Whether another node has ended the term, because the holder was silent."""
+        return self._means(_Means.BY_OTHERS)
+
     def _means(self, flag: _Means) -> bool:
         return self.code != 0 and flag in _MEANINGS[self.cause]
 
@@ -188,7 +200,7 @@ _PATTERNS = {
 
 
 def ending_of(reason: str) -> Ending:
-    """Return what a reason of the log says. No other code may conclude anything from such a text."""
+    """Return what a reason of the log says. No other code may tell from that text whether a run failed."""
     if reason.startswith((SHUTDOWN, BY_PERSON, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():

@@ -148,7 +148,7 @@ class Heir:
         return session.node
 
     def _best_heir_by_quorum(self, session: Session, deadline: Deadline) -> str:
-        """Each queue costs a query, so they are read only if something has changed."""
+        """Return the best heir as a quorum sees it. Each queue costs a query, so only a change reads them."""
         tenures = session.holders(deadline=deadline)
         before = self._holders
         self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}

@@ -91,7 +91,7 @@ def _not_standing_by(facts: RoleFacts) -> set[str]:
 
     A voter may have missed that they have left the queue.
     """
-    gone = {found.node for found in facts.reported if found.work.phase in (Phase.ENDED, Phase.STOPPED)}
+    gone = {found.node for found in facts.reported if found.work.has_withdrawn}
     holders = {seat.tenure.holder for seat in facts.seats}
     reporting_holders = {found.node for found in facts.reported if found.node in holders}
     standbys = {found.node for found in facts.reported if found.work.phase == Phase.STANDBY}

@@ -3,12 +3,10 @@
 from collections.abc import Iterator, Sequence
 
 from polity_cli.consensus.shell import shell_word
-from polity_cli.run.reasons import Cause
 from polity_cli.status.interruptions import Interruption, interruptions
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 
-_SEEN_BY_OTHERS = Cause.LEASE_OVER, Cause.HOLDER_GONE
 _LOSSES = 3
 _WITHIN_S = 3600
 _CALM_S = 1800
@@ -38,7 +36,7 @@ def _recent_losses(seat: SeatFacts, now_s: float) -> list[Interruption]:
 
 
 def _likely_cause(losses: Sequence[Interruption], nodes: Sequence[str]) -> str:
-    if not any(loss.ending.cause in _SEEN_BY_OTHERS for loss in losses):
+    if not any(loss.ending.is_by_others for loss in losses):
         return "its holder was alive, but no quorum answered in time: look for slow voters or lost packets"
     if len(nodes) == 1:
         return f"{nodes[0]} probably has a bad link, is overloaded, or keeps going down"

@@ -26,7 +26,7 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
 
 
 def _blocked(case: ServiceCase) -> Iterator[Problem]:
-    """The work may still be on an earlier holder, so no other node starts it."""
+    """Report work that may still be on an earlier holder, so that no other node starts it."""
     for seat in case.blocked:
         node = str(seat.left_on)
         unblock = f"`polity service unblock {shell_word(seat.name)}` says what to do"
@@ -44,7 +44,7 @@ def _blocked(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _stuck_holders(case: ServiceCase) -> Iterator[Problem]:
-    """A holder does no work. Beside a block, the advice to recall the role would not help."""
+    """Report a holder that does no work. Beside a block, the advice to recall the role would not help."""
     if not case.blocked:
         yield from stuck_holders(case.facts, Level.ERROR)
 
@@ -60,7 +60,7 @@ def _crashing(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _down(case: ServiceCase) -> Iterator[Problem]:
-    """No node holds the service, and none is about to."""
+    """Report a service that no node holds, or is about to hold."""
     if case.state is not ServiceState.DOWN or case.blocked:
         return
     facts = case.facts
@@ -94,7 +94,7 @@ def _no_standby(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
-    """A seat stays vacant, although runs wait for it."""
+    """Report a seat that stays vacant, although runs wait for it."""
     facts = case.facts
     if case.state is not ServiceState.RUNNING or not facts.waiting:
         return
@@ -108,7 +108,7 @@ def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
-    """A node cannot take the service over, or cannot even end its work for it."""
+    """Report each node that cannot take the service over, or cannot even end its work for it."""
     if case.state is ServiceState.FINISHED:
         return
     role = case.facts.role
@@ -128,7 +128,7 @@ def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
-    """A holder has been starting for long. While the old work is stopping, it only waits."""
+    """Report a holder that has been starting for long. While the old work is stopping, it only waits."""
     if case.stopping:
         return
     role = case.facts.role

@@ -94,8 +94,7 @@ def _reported_kills(reports: Mapping[str, NodeReport], logged: Sequence[WorkEven
 
 def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
     """Return whether a term has ended without its holder's word, as after a crash and after a cut alike."""
-    ending = reasons.ending_of(entry.reason)
-    return ending.is_lost_lease or ending.cause is reasons.Cause.KILLED
+    return reasons.ending_of(entry.reason).may_be_outage
 
 
 def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:

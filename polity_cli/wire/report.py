@@ -147,6 +147,11 @@ class WorkReport(NamedTuple):
         """Whether a run of this service is connected to the agent."""
         return self.phase not in ("", Phase.ENDED)
 
+    @property
+    def has_withdrawn(self) -> bool:
+        """Whether its run has ended or was stopped, so that it does not stand by, whatever the queue says."""
+        return self.phase in (Phase.ENDED, Phase.STOPPED)
+
     def data(self) -> dict[str, object]:
         return _without_defaults(self)
 

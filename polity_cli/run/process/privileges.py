@@ -13,7 +13,9 @@ from contextlib import suppress
 from polity_cli.errors import BadInput
 
 _PR_SET_NO_NEW_PRIVS = 38
-_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, _CAP_SETUID = 47, 3, 7
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_LOWER = 3
+_CAP_SETUID = 7
 
 
 def renounce(program: str) -> None:

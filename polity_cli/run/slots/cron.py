@@ -26,7 +26,8 @@ _NICKNAMES = {
     "@hourly": "0 * * * *",
 }
 _UNTIL_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
-_MINUTE, _DAY = timedelta(minutes=1), timedelta(days=1)
+_MINUTE = timedelta(minutes=1)
+_DAY = timedelta(days=1)
 _SEARCHED_YEARS = 50
 """As in CronSim. A line may name only times that the clock skips."""
 _ZONE_FILE = "/etc/localtime"

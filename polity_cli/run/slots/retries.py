@@ -72,7 +72,8 @@ _LOOK_S = 1.0
 """The shortest time between two looks without news: hooks bear one query a second."""
 _VOTE_S = 0.2
 """News may come with the first vote. A query that completed the vote itself would send no reason."""
-_AGENTS_HANDICAP_S, _HOOKS_HANDICAP_S = 3.0, 15.0
+_AGENTS_HANDICAP_S = 3.0
+_HOOKS_HANDICAP_S = 15.0
 """For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 

@@ -1,0 +1,22 @@
+"""Finds out whether a role waits for work that is still on another node."""
+
+from contextlib import suppress
+
+from polity_cli.client import own_voter
+from polity_cli.client.session import Session
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import PolityError
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+
+def blocking_node(session: Session, seat: str, holder: str | None, deadline: Deadline) -> str | None:
+    """Return the other node that has the seat's work lock, if that is known.
+
+    Most roles have no such lock, so the voters are asked only if this node's ledger suggests a block.
+    """
+    with suppress(PolityError):
+        if own_voter.confirmed(session, lock_of(seat)).holder not in (None, holder):
+            node = session.tenure_of(lock_of(seat), deadline=deadline.within(ANSWER_S)).holder
+            return None if node == holder else node
+    return None
