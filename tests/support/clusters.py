@@ -9,13 +9,16 @@ their folder is deleted with the cluster.
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.system.processes import of_environment, signal_all
 
 ClusterFactory = Callable[..., DevCluster]
 _CLUSTERS = pytest.StashKey[list[DevCluster]]()
@@ -32,6 +35,32 @@ def wait_until_voting(nodes: Sequence[DevNode]) -> None:
     wait_for(lambda: not any(map(is_starting, nodes)), 60, "the agents to vote")
 
 
+def commands_of(node: DevNode) -> list[int]:
+    """The processes of polity that have this node's environment."""
+    found = []
+    for pid in of_environment(f"POLITY_STATE_DIR={node.state_dir}"):
+        with suppress(OSError):
+            if b"polity_cli" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
+                found.append(pid)
+    return found
+
+
+@contextmanager
+def started_cluster(size: int, **options: Any) -> Iterator[DevCluster]:
+    """A cluster that leaves no command behind.
+
+    The watchdog of a killed run tries for a minute to give its role back, and the next cluster has the same
+    addresses.
+    """
+    made = DevCluster(size, **options)
+    try:
+        with made:
+            yield made
+    finally:
+        for node in made.nodes:
+            signal_all(commands_of(node), signal.SIGKILL)
+
+
 @pytest.fixture
 def used_clusters(request: pytest.FixtureRequest) -> list[DevCluster]:
     """The clusters of this test. A fixture that provides one appends it."""
@@ -44,7 +73,7 @@ def cluster(used_clusters: list[DevCluster]) -> Iterator[ClusterFactory]:
     with ExitStack() as stack:
 
         def make(size: int, **options: Any) -> DevCluster:
-            made = stack.enter_context(DevCluster(size, **options))
+            made = stack.enter_context(started_cluster(size, **options))
             used_clusters.append(made)
             wait_until_voting(made.nodes)
             return made
@@ -60,7 +89,7 @@ def _module_clusters() -> Iterator[Callable[..., DevCluster]]:
         def get(size: int, **options: Any) -> DevCluster:
             key = repr((size, sorted(options.items())))
             if key not in made:
-                made[key] = stack.enter_context(DevCluster(size, **options))
+                made[key] = stack.enter_context(started_cluster(size, **options))
                 wait_until_voting(made[key].nodes)
             return made[key]
 

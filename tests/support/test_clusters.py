@@ -1,29 +1,21 @@
-"""Which tests share a cluster of the fixtures, and in which state they receive it."""
-
-from __future__ import annotations
+"""A test's cluster leaves nothing behind that could reach the next one."""
 
 import pytest
 
-from polity_cli.devcluster import DevCluster
-from tests.support.clusters import ClusterFactory
-
-received: list[DevCluster] = []
+from polity_cli.devcluster import wait_for
+from tests.support.clusters import commands_of, started_cluster, wait_until_voting
 
 
-@pytest.mark.parametrize("turn", [1, 2])
-def test_tests_of_a_module_share_a_healed_cluster(shared_cluster: ClusterFactory, turn: int) -> None:
-    shared = shared_cluster(3, voters="none")
-    assert len(shared.running) == 3
-    assert shared_cluster(2, voters="none") is not shared
-    received.append(shared)
-    assert received == [shared] * turn
-    shared["n1"].kill()
-    shared["n2"].pause()
-
-
-@pytest.mark.parametrize("turn", [1, 2])
-def test_a_cluster_stops_with_its_test(cluster: ClusterFactory, turn: int) -> None:
-    mine = cluster(1, voters="none")
-    assert mine["n1"].running
-    assert not any(earlier.running for earlier in received if len(earlier.nodes) == 1)
-    received.append(mine)
+@pytest.mark.serf
+def test_the_watchdog_of_a_killed_run_ends_with_the_cluster():
+    with started_cluster(1, voters="agent") as cluster:
+        (node,) = cluster.nodes
+        wait_until_voting([node])
+        assert node.polity("found", "--expect", "1", "--min-votes", "1").returncode == 0
+        # The command ignores its stop signal, so the watchdog waits.
+        command = "trap '' TERM; echo started; exec sleep 60"
+        with node.popen("run", "web", "--kill-grace", "60", "--", "sh", "-c", command) as run:
+            assert run.stdout.readline() == "started\n"
+        node.kill()
+        assert commands_of(node)
+    wait_for(lambda: not commands_of(node), 20, "the watchdog to end")
