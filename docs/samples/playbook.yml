@@ -75,9 +75,8 @@
 
     # Not a handler, which a failure of a later task would skip for good.
     - name: The agent reads its configuration
-      ansible.builtin.shell: systemctl reload polity && sleep 3
+      ansible.builtin.command: systemctl reload polity
       when: notifications is changed
-      throttle: 1 # services need the other voters meanwhile
 
     - name: The migration, on one node
       ansible.builtin.command:
