@@ -1,5 +1,7 @@
 """Services spread over three hosts with systemd: by a take-over, by --prefer, and by `polity rebalance`."""
 
+from collections import Counter
+
 import pytest
 
 from tests.samples.hosts import set_up, wait_for
@@ -83,12 +85,15 @@ def test_supervisors_of_the_last_release_inherit_give_and_take_services(site):
     add(db1, roles, source=source)
     add(db2, roles)
     add(db3, roles, source=source)
-    wait_for(
-        lambda: [answer(db2, f"who {role}")["waiting"][0] for role in roles].count("db3") == 2,
-        60,
-        "the heirs",
-    )
+
+    def heirs(of_roles):
+        return {role: answer(db2, f"who {role}")["waiting"][0] for role in of_roles}
+
+    wait_for(lambda: Counter(heirs(roles).values()) == {"db2": 2, "db3": 2}, 60, "the heirs")
     assert sorted(node for _, node in moves(answer(db2, "rebalance"))) == ["db2", "db3"]
     assert load(site, roles) == {"db1": 2, "db2": 1, "db3": 1}
+    # db2 may have stepped back between the two moves, and db3's old supervisors never step back in return.
+    expected = heirs(role for role, node in holders(site, roles).items() if node == "db1")
+    assert "db3" in expected.values()
     take_over(site, db1, roles)
-    assert load(site, roles) == {"db2": 2, "db3": 2}
+    assert holders(site, expected) == expected
