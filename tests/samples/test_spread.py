@@ -92,7 +92,7 @@ def test_supervisors_of_the_last_release_inherit_give_and_take_services(site):
     wait_for(lambda: Counter(heirs(roles).values()) == {"db2": 2, "db3": 2}, 60, "the heirs")
     assert sorted(node for _, node in moves(answer(db2, "rebalance"))) == ["db2", "db3"]
     assert load(site, roles) == {"db1": 2, "db2": 1, "db3": 1}
-    # db2 may have stepped back between the two moves, and db3's old supervisors never step back in return.
+    # A rebalance ignores the heirs, and db3's old supervisors never step back, so db3 may inherit both.
     expected = heirs(role for role, node in holders(site, roles).items() if node == "db1")
     assert "db3" in expected.values()
     take_over(site, db1, roles)
