@@ -69,7 +69,7 @@ def transfer(
             check_service(session, role, invocation.deadline)
         if not force:
             with suppress(NoQuorum):  # the transfer retries, or reports that
-                deadline = Deadline(invocation.deadline.left_s() / 2)
+                deadline = invocation.deadline.within(invocation.deadline.left_s() / 2)
                 warning = check_target(session, role, to, holder, term, deadline)
         operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
         decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))

@@ -171,8 +171,8 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     waiting = None
     if invocation.options.as_json or not (quiet or tenure.is_unused):
         # Voters may be of an earlier version than the holder's run, so wait only as long as the quorum took.
-        timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S, invocation.deadline.left_s())
-        waiting = _waiting(session, role, tenure, Deadline(timeout_s))
+        timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S)
+        waiting = _waiting(session, role, tenure, invocation.deadline.within(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
     answer = _with_waiters(answer, waiting)
     block = "" if quiet else note_on_block(session, role, tenure.holder, invocation.deadline)

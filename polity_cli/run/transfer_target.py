@@ -56,7 +56,7 @@ def standby_on(session: Session, role: str, tenure: Tenure, node: str, deadline:
 
 def _enters_queue_soon(session: Session, roles: Sequence[str], node: str, deadline: Deadline) -> bool:
     """Return whether one voter shows a place of `node`, now or in a moment."""
-    patience = Deadline(min(_ARRIVAL_S, deadline.left_s() / 2))
+    patience = deadline.within(min(_ARRIVAL_S, deadline.left_s() / 2))
     while True:
         answers = [queue_of(session, role, deadline=_soon(deadline)) for role in roles]
         queues = [queue for queue in answers if queue is not None]
@@ -68,7 +68,7 @@ def _enters_queue_soon(session: Session, roles: Sequence[str], node: str, deadli
 
 
 def _soon(deadline: Deadline) -> Deadline:
-    return Deadline(min(_ANSWER_S, deadline.left_s()))
+    return deadline.within(_ANSWER_S)
 
 
 def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:

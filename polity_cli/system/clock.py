@@ -57,6 +57,7 @@ class Deadline:
         return max(0.0, self.at_s - self._clock())
 
     def within(self, timeout_s: float) -> "Deadline":
-        """Return the deadline of a step that may take `timeout_s` at most."""
-        sooner = Deadline(timeout_s, self._clock)
-        return sooner if sooner.at_s < self.at_s else self
+        """Return the deadline of a step that may take `timeout_s` at most. This deadline may have passed."""
+        if timeout_s >= self.left_s():
+            return self
+        return Deadline(timeout_s, self._clock)

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from polity_cli.consensus.places import Place
+from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import ask, run
 from tests.support.sessions import session_on
@@ -35,6 +36,41 @@ def test_who_names_the_waiters_but_not_in_a_pipe(nodes):
     os.close(theirs)
     assert read_to_end(ours) == b"n1 holds queued (term 1); waiting: n3, n2\r\n"
     os.close(ours)
+
+
+def late(node, module, after, *words):
+    """Runs a command whose time limit ends just as the function `after` of its module returns."""
+    program = f"""
+import sys
+import polity_cli.cli.{module} as command
+from polity_cli.cli.invocation import Invocation
+from polity_cli.cli.main import main
+
+owner = Invocation if {after!r} == "connect" else command
+shipped = getattr(owner, {after!r})
+
+def slow(invocation, *arguments):
+    result = shipped(invocation, *arguments)
+    invocation.deadline.at_s = 0
+    return result
+
+setattr(owner, {after!r}, slow)
+main()
+"""
+    argv = [sys.executable, "-c", program, module, *words]
+    return subprocess.run(argv, env=node.env, capture_output=True, text=True)
+
+
+def test_who_names_a_holder_that_it_has_learnt_at_the_last_moment(nodes):
+    hold(nodes, "just in time")
+    done = late(nodes["n2"], "who", "decide", "just in time")
+    assert (done.returncode, done.stdout) == (0, "n1 holds just in time (term 1)\n"), done.stderr
+
+
+def test_a_transfer_without_time_left_does_not_blame_its_input(nodes):
+    hold(nodes, "too late", "n3")
+    done = late(nodes["n2"], "transfer", "connect", "too late", "--to", "n3")
+    assert done.returncode == NoQuorum.exit_code, done.stderr
 
 
 def test_without_a_ledger_who_asks_for_waiters_only_beside_a_run_of_this_version(nodes, tmp_path):
