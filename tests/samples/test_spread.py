@@ -1,7 +1,5 @@
 """Services spread over three hosts with systemd: by a take-over, by --prefer, and by `polity rebalance`."""
 
-from collections import Counter
-
 import pytest
 
 from tests.samples.hosts import set_up, wait_for
@@ -84,16 +82,16 @@ def test_supervisors_of_the_last_release_inherit_give_and_take_services(site):
     install(site, roles)
     add(db1, roles, source=source)
     add(db2, roles)
-    add(db3, roles, source=source)
 
-    def heirs(of_roles):
-        return {role: answer(db2, f"who {role}")["waiting"][0] for role in of_roles}
+    def heirs():
+        return [answer(db2, f"who {role}")["waiting"][0] for role in roles]
 
-    wait_for(lambda: Counter(heirs(roles).values()) == {"db2": 2, "db3": 2}, 60, "the heirs")
-    assert sorted(node for _, node in moves(answer(db2, "rebalance"))) == ["db2", "db3"]
+    # A rebalance ignores the heirs, and old standbys never step back. So the spread stays even only if db3 is
+    # the heir of the service that it is about to take. Timing would decide which two db2 leaves to it.
+    add(db3, ["dns", "shop"], source=source)
+    wait_for(lambda: heirs() == ["db2", "db2", "db3", "db3"], 60, "the heirs")
+    add(db3, ["web", "mail"], source=source)
+    assert moves(answer(db2, "rebalance")) == [("mail", "db2"), ("shop", "db3")]
     assert load(site, roles) == {"db1": 2, "db2": 1, "db3": 1}
-    # A rebalance ignores the heirs, and db3's old supervisors never step back, so db3 may inherit both.
-    expected = heirs(role for role, node in holders(site, roles).items() if node == "db1")
-    assert "db3" in expected.values()
     take_over(site, db1, roles)
-    assert holders(site, expected) == expected
+    assert load(site, roles) == {"db2": 2, "db3": 2}
