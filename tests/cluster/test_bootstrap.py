@@ -229,6 +229,7 @@ def test_a_paused_founder_adopts_the_polity_that_another_node_founded(cluster: C
     assert_one_polity(nodes, other.data["polity"])
 
 
+@pytest.mark.release
 def test_commands_name_both_of_two_joined_polities(
     cluster: ClusterFactory,
 ) -> None:

@@ -74,6 +74,7 @@ def test_a_drain_moves_a_service_to_a_fit_standby_and_waits_for_the_rest(cluster
         assert "polity:drained" not in run_on(n3, "roles").stdout
 
 
+@pytest.mark.release
 def test_a_node_that_was_drained_while_it_was_off_runs_nothing(cluster, tmp_path):
     made = configured(cluster, tmp_path)
     n1, n2, _ = made.nodes
@@ -118,6 +119,7 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
     assert (code, "is drained, but must stay up" in answer["error"]) == (3, True)
 
 
+@pytest.mark.release
 def test_a_drained_voter_that_has_left_stays_a_voter_and_a_table_takes_nothing_for_it(cluster, tmp_path):
     toml = """[voters]\nleave_grace_s = 1\n
 [roles.leader]\nonly_if = 'test "$POLITY_NODE" = n4 && test -e FIT && echo >>FIT'"""

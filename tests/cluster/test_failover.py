@@ -143,7 +143,7 @@ def hooks(*events: str, before: str = "") -> dict[str, object]:
     return {"event_handlers": [f"{kind}={before}{HOOK}" for kind in ("query:polity", "user:polity", *events)]}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFactory, tmp_path: Path) -> None:
     text = "[roles.soon]\ntakeover_delay = 0\n[roles.slow]\ntakeover_delay = 3600\n"

@@ -7,7 +7,7 @@ from tests.cluster.commands import OK, ask, founded
 from tests.cluster.runs import pid_in, running
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(cluster, tmp_path):
     n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
     line = ("web", "--wait", "--lease", "5", "--", "sh", "-c")

@@ -216,7 +216,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             assert "help" not in browser.run(cells("scheduler"))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_path):
     n1, n2, _ = nodes.nodes
     ask(n1, "elect", "db")
@@ -234,7 +234,7 @@ def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_pat
         check_appearance(browser, tmp_path / "maintenance")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_page_shows_a_pin_with_its_reason(nodes, url, tmp_path):
     with nodes["n1"].popen(
         "run", "db", "--wait", "--lease", "30", "--", "sh", "-c", "echo; exec sleep 600"

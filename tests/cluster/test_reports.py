@@ -80,6 +80,7 @@ def test_commands_answer_beside_a_disk_that_hangs(cluster, tmp_path):
     assert "n2" in texts[2]
 
 
+@pytest.mark.release
 def test_a_node_whose_agent_is_dead_says_what_the_others_say(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     await_reports(n1, "n1", "n2", "n3")
@@ -123,6 +124,7 @@ def test_a_drain_brings_back_a_service_that_its_standby_cannot_start(cluster, tm
         await_problems(n3)
 
 
+@pytest.mark.release
 def test_a_transfer_can_wait_until_the_health_check_has_passed(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     check = (
@@ -146,6 +148,7 @@ def test_a_transfer_can_wait_until_the_health_check_has_passed(cluster, tmp_path
     assert told(n3, "transfer", "leader", "--to", "n2", "--until-up")[0] == 2
 
 
+@pytest.mark.release
 def test_jobs_go_by_the_voters_clocks_and_by_the_lines_of_all_nodes(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path, **clocks.steppable()).nodes
     await_reports(n2, "n1", "n2", "n3")

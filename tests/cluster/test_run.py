@@ -63,6 +63,7 @@ def watchdog_of(run: subprocess.Popen[str]) -> int:
     return watchdog
 
 
+@pytest.mark.release
 def test_the_watchdog_waits_while_a_run_stands_but_not_while_it_stands_by(nodes: DevCluster) -> None:
     n1, n2, n3 = nodes.nodes
     for node in (n2, n3):
@@ -172,6 +173,7 @@ def test_the_role_is_given_back_after_a_second_signal(shared: DevCluster, tmp_pa
         assert ask(n2, "who", "twice").code == VACANT
 
 
+@pytest.mark.release
 def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp_path: Path) -> None:
     """Ctrl-S can block a terminal. A run that waited for it would keep the role forever."""
     n1, n2, _ = nodes.nodes
@@ -276,6 +278,7 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
     assert ask(n3, "who", "job").code == VACANT
 
 
+@pytest.mark.release
 def test_without_new_privileges_a_command_can_always_be_ended(
     nodes: DevCluster, tmp_path: Path, sudo: str
 ) -> None:
@@ -309,6 +312,7 @@ def test_without_new_privileges_a_command_can_always_be_ended(
         assert (code, "gains privileges" in err, "sudo polity run" in err) == (USAGE, True, True)
 
 
+@pytest.mark.release
 def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_path: Path, sudo: str) -> None:
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
@@ -679,6 +683,7 @@ def test_each_slot_runs_once_in_the_whole_cluster(nodes: DevCluster, tmp_path: P
     assert ask(n2, "who", "job").data["slot"] == slots[-1]
 
 
+@pytest.mark.release
 def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = nodes.nodes
     for node, slot, code in (

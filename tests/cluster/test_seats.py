@@ -29,7 +29,7 @@ def test_blocks_take_seats(cluster):
             assert (third.role, third.term) == ("pool#2", 3)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("seats", [1, 3])
 def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, seats):
     nodes = founded(cluster(3, voters="agent"), "--min-votes", "2")

@@ -26,7 +26,7 @@ from tests.support.needs import demand
 SAMPLES = Path(__file__).parents[2] / "docs" / "samples"
 APP = Path(__file__).with_name("web_app.py")
 SERVERS = [f"{kind}{preload}" for kind in ("sync", "gthread", "gevent") for preload in ("", "-preload")]
-IN_CI = ["gevent-preload", "uvicorn"]
+IN_CI = ["gevent-preload"]
 WORKERS = 3
 ROLE = "scheduler"
 _LIMIT_S = 90

@@ -30,7 +30,7 @@ def url():
         yield "http://{}:{}/".format(*address)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
     assert differences(STATUS, HTTP["GET /status"]) == []
     with Browser(tmp_path / "profile") as browser:

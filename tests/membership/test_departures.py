@@ -60,7 +60,7 @@ def test_only_a_quorum_can_confirm_that_a_node_left(alive, rounds, expected):
     assert session.serf.rounds == []
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets_both(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:

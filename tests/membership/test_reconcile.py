@@ -124,7 +124,7 @@ def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: C
     assert ask(n4, "elect", "leader").code == OK
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 0\n")
@@ -147,7 +147,7 @@ def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, t
     wait_for(lambda: enrolled(n1).keys() == {"n1", "n2", "n4"}, TIMEOUT_S, "n4 to replace n3")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_check_enrols_no_drained_node_and_gives_up_without_a_quorum(cluster):
     nodes = founded(cluster(4, voters="agent"), "--min-votes", "2")
     n1, _, n3, n4 = nodes.nodes

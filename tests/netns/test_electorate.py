@@ -24,7 +24,7 @@ LIMIT_S = 90.0
 """Time limit for repeating a change, longer than any step takes on a busy machine."""
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_elections_continue_while_all_voters_are_replaced(young_field: RecordedClusters) -> None:
     it = young_field(7, first=3)
     cluster = it.cluster

@@ -27,7 +27,7 @@ BUSY_S = 1.5
 """How long the judge excuses a command after its machine has woken up: less than the kill grace."""
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.alone
 def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_path: Path) -> None:
     nodes_of = {role: (name,) if role == "watchdog" else (name, "n2") for role, name in HOLDERS.items()}

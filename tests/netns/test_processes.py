@@ -12,10 +12,8 @@ SHORT = ("--timeout", "2")
 OTHER_VERBS = ("pause", "kill_voter", "pause_voter")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "verb", ["kill", *(pytest.param(verb, marks=pytest.mark.release) for verb in OTHER_VERBS)]
-)
+@pytest.mark.release
+@pytest.mark.parametrize("verb", ["kill", *OTHER_VERBS])
 def test_two_of_five_voters_may_fail_but_not_three(field: RecordedClusters, verb: str) -> None:
     it = field(5)
     role, other = it.role(), it.role("other")

@@ -87,7 +87,7 @@ def test_simulated_runs_end_well_without_their_bug(bug):
     assert not found.violation, "\n".join((found.violation, *found.trace))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("case", [case for case in _CASES if case not in CI], ids=lambda case: case.name)
 def test_a_case_breaks_no_promise_without_its_bug(case):
     own = _CASES[case].order

@@ -7,7 +7,7 @@ from tests.samples.test_groups import SLEEPS
 from tests.samples.test_service import UNITS, answer, install
 from tests.support.releases import BEFORE_PINS, exported
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 JOB = "polity job add \"it's 100%\" --at '0 3 29 2 *' --retries 2"
 SERVICE = "polity service add shop --ip 10.0.0.120/24 --health-cmd 'test \"$HOME\" != 100%\n# \\ ü'"
 FILES = f"cd {UNITS}; grep -r '' polity-[js]* shop.service.d | grep -v own.conf | sort"
@@ -50,7 +50,6 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     wait_for(lambda: "command variant 1 on db1, but variant 2 on db2" in differences(db1), 30, "the warning")
 
 
-@pytest.mark.release
 def test_jobs_and_ties_of_a_release_run_as_before_and_do_not_differ(site_of):
     site = site_of(3)
     set_up(site)

@@ -127,6 +127,7 @@ def test_a_supervisor_that_is_killed_or_frozen(site: Site, witness: Witness, nam
         holder.do(f"systemctl kill --signal={name} {UNIT}")
 
 
+@pytest.mark.release
 def test_several_addresses_and_ipv6(site: Site) -> None:
     db1, db2, db3 = site.hosts
     add = "polity service add --ip fd00::100/64 --ip 10.0.0.102/32 --role six"
@@ -148,6 +149,7 @@ def test_several_addresses_and_ipv6(site: Site) -> None:
         assert not re.search("fd00::100|10.0.0.102", host.do("polity service remove six >&2; ip address"))
 
 
+@pytest.mark.release
 def test_a_node_that_lost_its_link_just_after_a_start_is_fit_again(site: Site) -> None:
     host = site["db3"]
     host.do("ip link add wan up type veth peer name switch; ip link set switch up")
@@ -166,6 +168,7 @@ def test_a_node_that_lost_its_link_just_after_a_start_is_fit_again(site: Site) -
     host.do("polity service remove wan")
 
 
+@pytest.mark.release
 def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) -> None:
     (check,) = re.findall(r"`(--health-cmd .*)`", text(PAGE))
     for host in site.hosts:

@@ -145,6 +145,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     site.pull_plug(db2)
 
 
+@pytest.mark.release
 def test_a_busy_mount_that_was_not_named_blocks_the_role_until_it_is_free(site, add):
     db1, db2, db3 = site.hosts
     bound = "[Unit]\nBindsTo=files.service\nAfter=files.service\n"
@@ -193,6 +194,7 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     db1.do("polity service remove busy")
 
 
+@pytest.mark.release
 def test_a_start_that_fails_half_way_is_undone(site, add):
     starts = f"ExecStart={logs('up')}\nExecStart=test ! -e /run/broken"
     install(site, "half.service", f"{ONESHOT}Environment=WORD=down\n{starts}\nExecStop={logs('$WORD')}\n")
@@ -214,6 +216,7 @@ def test_the_stop_command_is_never_killed(site, add, fault):
     assert [line.split()[1] for line in logged(site, name)] == ["up", "stops", "down", "up"]
 
 
+@pytest.mark.release
 def test_a_container_that_outlives_its_client_is_stopped_and_a_silent_engine_blocks(site, add):
     db1, db2, _ = site.hosts
     for host in site.hosts:
@@ -231,6 +234,7 @@ def test_a_container_that_outlives_its_client_is_stopped_and_a_silent_engine_blo
     assert logged(site, "inner") == ["db1 up", "db1 down", "db2 up"]
 
 
+@pytest.mark.release
 def test_a_unit_that_depends_on_a_member_is_named_and_does_not_hold_up_its_stop(site, add):
     db1 = site["db1"]
     install(site, "queue.service", f"{SLEEPS}ExecStop={logs('saved')}\n")
@@ -245,6 +249,7 @@ def test_a_unit_that_depends_on_a_member_is_named_and_does_not_hold_up_its_stop(
     db1.do("systemctl kill worker")
 
 
+@pytest.mark.release
 def test_a_crashed_dependency_and_a_loop_of_restarts_are_failures(site, add):
     db1, db2, db3 = site.hosts
     install(site, "vpn.service", f"{SLEEPS}Restart=always\nRestartSec=5\n")
@@ -260,6 +265,7 @@ def test_a_crashed_dependency_and_a_loop_of_restarts_are_failures(site, add):
     assert running(site, "loop", not_on=db2) is db1
 
 
+@pytest.mark.release
 def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, disks):
     db1 = site["db1"]
     install(site, "grown.service", f"[Unit]\nWants=var-data.mount\n{SLEEPS}")
@@ -271,6 +277,7 @@ def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, di
     assert not is_mounted(db1)
 
 
+@pytest.mark.release
 def test_kill_spares_the_service_below_a_mount_and_a_crash_shows_at_once(site, add, disks):
     install(
         site, "below.service", f"{SLEEPS}ExecStopPost=sh -c '! mountpoint -q /var/data || touch /run/early'\n"
@@ -283,6 +290,7 @@ def test_kill_spares_the_service_below_a_mount_and_a_crash_shows_at_once(site, a
     site["db1"].do("test ! -e /run/early")
 
 
+@pytest.mark.release
 def test_a_daemon_that_hangs_moves_although_its_stop_command_fails(site, add):
     install(site, "hung.service", f"{SLEEPS}ExecStop=test ! -e /run/hung\n")
     add("hung --health-cmd 'test ! -e /run/hung' --health-interval 0.1")
@@ -290,6 +298,7 @@ def test_a_daemon_that_hangs_moves_although_its_stop_command_fails(site, add):
     assert running(site, "hung", not_on=site["db1"])
 
 
+@pytest.mark.release
 def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
     db1 = site["db1"]
     waits = "ExecStartPre=sh -c 'until test -e /run/go; do sleep 0.1; done'"
@@ -305,6 +314,7 @@ def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
     assert logged(site, "slow") == ["db1 lives"]
 
 
+@pytest.mark.release
 def test_ties_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
     db1, db2, db3 = site.hosts
     source = exported(BEFORE_WORK_LOCKS, site.shared)
@@ -348,6 +358,7 @@ def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_sta
     wait_for(lambda: not db1.read(FED), 30, "a checked stop to disarm, without a quorum")
 
 
+@pytest.mark.release
 def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
     db1, db2, db3 = site.hosts
     install(site, "proxy.service", f"{SLEEPS}ExecStartPre=test ! -e /run/typo\n")
@@ -377,6 +388,7 @@ def test_a_reload_fails_if_the_file_has_an_error(site):
     assert code == 1
 
 
+@pytest.mark.release
 def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
     db1, db2, db3 = site.hosts
     install(site, "frail.service", f"{SLEEPS}ExecStartPost={logs('up')}\n")

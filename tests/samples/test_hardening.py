@@ -53,7 +53,7 @@ def check(host, most_exposure):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
     host = new_site()["db1"]
     host.install("/etc/serf/node.json", node_json(host))

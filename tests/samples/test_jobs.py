@@ -114,6 +114,7 @@ def add_service(hosts: list[Host]) -> None:
         host.do("polity service add db")
 
 
+@pytest.mark.release
 def test_a_job_runs_where_its_service_is_up_and_stops_when_that_leaves(site: Site) -> None:
     db1, db2, db3 = site.hosts
     line = f"copy {NEVER} --with db --shell 'echo on $POLITY_NODE; test -e /tmp/quick || sleep 600'"

@@ -20,7 +20,7 @@ until [ -e /run/shared/may-end ]; do sleep 0.1; done
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None:
     wait_for(lambda: time.strftime("%H:%M", time.gmtime()) != "02:59", 70, "the next slot to begin")
     site = new_site()

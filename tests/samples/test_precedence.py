@@ -25,6 +25,7 @@ def restart(host, *units):
     wait_for(lambda: host.property("web", "MainPID") != "0", 90, "web to run")
 
 
+@pytest.mark.release
 def test_new_and_upgraded_nodes_have_precedence_but_not_their_commands(site_of):
     site = site_of(1)
     (host,) = site.hosts

@@ -77,6 +77,7 @@ def test_an_address_with_the_shortest_lease_outlasts_a_slow_new_program(site):
     db1.do("polity service remove short")
 
 
+@pytest.mark.release
 def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site):
     db1, db2, db3 = site.hosts
     install(site, "db.service", f"{SLEEPS}ExecStartPre={logs('up')}\n")
@@ -115,6 +116,7 @@ def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site)
         host.do("polity service remove db")
 
 
+@pytest.mark.release
 def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
     db1, db2, db3 = site.hosts
     stop = 'trap "sleep 5; echo %H clean >>/run/shared/slow.log; exit" TERM'

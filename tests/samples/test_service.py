@@ -211,6 +211,7 @@ def test_debians_nginx_takes_its_address_along(site: Site) -> None:
         assert max(witness.counts()) == 1, "two hosts had the address"
 
 
+@pytest.mark.release
 def test_a_socket_listens_only_on_the_holder(site: Site) -> None:
     install(site, "echo.socket", "[Socket]\nListenStream=7007\n")
     install(site, "echo.service", "[Service]\nExecStart=sleep infinity\nKillMode=none\n")
@@ -255,6 +256,7 @@ def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None
     on_all(site, f"polity service remove {unit}")
 
 
+@pytest.mark.release
 def test_seats_and_a_unit_without_processes(site: Site) -> None:
     lines = "Type=oneshot\nRemainAfterExit=yes\nExecStart=touch /run/up\nExecStop=rm /run/up"
     # A unit is inactive while its start waits for another unit, and has not failed.
@@ -285,6 +287,7 @@ def test_a_unit_that_a_drain_stops_still_gets_a_lock_for_its_last_step(site: Sit
     assert host.run("test -e /run/flushed").returncode == 0, host.log()
 
 
+@pytest.mark.release
 def test_a_dead_daemon_or_a_failed_companion_moves_the_role(site: Site) -> None:
     """The unit is what systemd makes of a SysV script."""
     lines = "Type=forking\nGuessMainPID=no\nRemainAfterExit=yes\nExecStart=sh -c 'sleep infinity &'"

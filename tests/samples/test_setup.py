@@ -36,6 +36,7 @@ def quorum(host):
     return found["quorum"], [row["node"] for row in found["voters"] if row["enrolled"] and row["answers"]]
 
 
+@pytest.mark.release
 def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new_site):
     site = new_site()
     install_unit(site)

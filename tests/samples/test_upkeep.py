@@ -13,7 +13,7 @@ from tests.samples.test_groups import ONESHOT, SLEEPS, wait_for_problem
 from tests.samples.test_service import UNITS, answer, install
 from tests.support.releases import BEFORE_PINS, exported
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 LINE = "service add var-data.mount pg --fence manual"
 PG = f"""[Unit]
 RequiresMountsFor=/var/data

@@ -15,7 +15,7 @@ from tests.samples.machine import Host, Site
 from tests.samples.page import installation
 from tests.support.needs import demand
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 NO, NO_QUORUM, NO_SERF = 3, 5, 7
 # `serf monitor` also streams events, so Serf would crash if that command ended while a hook runs.
@@ -103,7 +103,6 @@ def test_with_the_serf_sample_hooks_vote(cron: Site) -> None:
     wait_for(lambda: cron["db1"].run("polity elect first").returncode == NO, 60, "another node to lose")
 
 
-@pytest.mark.release
 def test_commands_leave_no_error_in_the_log_of_serf(site: Site) -> None:
     host = site["db3"]
     host.do("polity elect quiet --wait --timeout 60", timeout_s=90)
@@ -248,7 +247,6 @@ def test_the_cron_line_runs_on_one_node_each_minute_and_sends_no_mail(cron: Site
     assert [host.read("/var/log/mail") for host in cron.hosts] == ["", "", ""]
 
 
-@pytest.mark.release
 def test_the_timer_runs_its_job_once_even_if_nodes_catch_up_later(agents: Site) -> None:
     db1, *others = agents.hosts
     for host in agents.hosts:

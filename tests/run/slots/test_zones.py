@@ -48,7 +48,9 @@ def cron(line, zone, around):
             yield now
 
 
-@pytest.mark.parametrize("year", [2027, pytest.param(2011, marks=pytest.mark.slow, id="Samoa skips a day")])
+@pytest.mark.parametrize(
+    "year", [2027, pytest.param(2011, marks=pytest.mark.release, id="Samoa skips a day")]
+)
 def test_slots_are_the_times_at_which_cron_fires(year):
     changes = clock_changes(year)
     assert any(at.astimezone(zone).minute == 45 for zone, at in changes), "Chatham is among them"

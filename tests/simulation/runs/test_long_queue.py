@@ -144,7 +144,7 @@ def test_an_idle_waiter_and_a_take_over_cost_the_same_in_any_queue(waiters):
     ]  # a beat is up to 1.25 s old
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_hand_over_costs_the_same_in_any_queue_and_the_order_is_kept():
     crowd = play(36, Incident(QUEUED_S, "w0", Kind.STOP), span_s=QUEUED_S + 5, seconds=0.05)
     assert [node for node, _ in crowd.starts()] == nodes(0, 36)

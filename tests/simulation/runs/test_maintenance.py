@@ -41,6 +41,7 @@ def test_random_faults_break_no_promise() -> None:
     assert sum(len(it.removals) for it in simulations) >= 4
 
 
+@pytest.mark.release
 def test_random_nested_work_breaks_no_promise() -> None:
     spared = refused = 0
     for seed in range(40):

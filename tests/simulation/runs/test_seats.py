@@ -82,7 +82,8 @@ def roll_out(seed):
     return play(runs, shape="20", kills=kills, seed=seed, has_agents=seed % 2 == 0)
 
 
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.release)], ids=["agents", "hooks"])
+@pytest.mark.release
+@pytest.mark.parametrize("seed", [0, 1], ids=["agents", "hooks"])
 def test_twenty_nodes_get_through_under_kills_while_the_seats_change(seed):
     fleet = roll_out(seed)
     codes = fleet.environment.exit_codes

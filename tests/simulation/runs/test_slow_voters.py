@@ -63,7 +63,7 @@ def messages(size, pause_s):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [10, 100])
+@pytest.mark.parametrize("size", [10, pytest.param(100, marks=pytest.mark.release)])
 def test_slow_voters_get_at_most_twice_the_messages_and_none_by_serf(size):
     slow = messages(size, 0.8)
     assert slow[Route.SERF] == 0

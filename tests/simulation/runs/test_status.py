@@ -8,6 +8,7 @@ from tests.simulation.runs.status_bugs import is_found
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("faults", "has_agents"),
     [
