@@ -37,7 +37,9 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("events", nargs="*", metavar="EVENT", help="a name, or one half of it [all]")
-    parser.add_argument("--lease", type=int, default=30, help="in seconds; more for LVM and containers [30]")
+    # Under emulation, PostgreSQL needs about 6 s to stop, and an engine 10 s to stop a container and to say
+    # that it is gone. A node without a quorum kills after 0.2 of its lease, and is reset after 0.3.
+    parser.add_argument("--lease", type=int, default=60, help="in seconds; half as much again for LVM [60]")
     parser.add_argument("--image", type=Path, default=ROOT / "build/machines", help="keeps the built image")
     given = parser.parse_args()
     chosen = set() if given.events else set(NAMES)

@@ -183,7 +183,7 @@ class LVM(PostgreSQL):
 
     def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
         # Under emulation, the three stops need up to 20 s, and a node without a quorum has 0.3 of its lease.
-        super().__init__(site, lookout, 3 * lease_s)
+        super().__init__(site, lookout, 3 * lease_s // 2)
 
     def set_up(self) -> None:
         for machine in self.site.machines:
@@ -211,10 +211,6 @@ class LVM(PostgreSQL):
 class Container(Trial):
     page, role, unit, work = "container", "web", "web", "container"
     engine: str
-
-    def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
-        # Under emulation, an engine needs about 10 s to stop a container and to say that it is gone.
-        super().__init__(site, lookout, 2 * lease_s)
 
     def set_up(self) -> None:
         unit = self.section(self.engine).partition("```ini\n")[2].partition("```")[0]
