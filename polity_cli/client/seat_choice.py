@@ -1,0 +1,77 @@
+"""Chooses the seats that an election or a resignation concerns, if a role has several (`seats.py`)."""
+
+from collections.abc import Callable
+
+from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_stand_for
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.system.clock import Deadline
+
+Operation = Callable[..., Outcome]
+"""An operation of a session, called with the name of a seat, a `deadline` and `retry`."""
+
+
+class SeatChoice:
+    """Runs an operation seat by seat. `seating` is the latest news, and `changed` the seats that said yes."""
+
+    def __init__(self, session: Session, role: str, seats: int, operation: Operation) -> None:
+        self.seating = Seating(role, [])
+        self.changed: list[Seat] = []
+        self.name = role
+        """The seat that the latest outcome is about."""
+        self._session = session
+        self._count = seats
+        self._operation = operation
+
+    def elect(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
+        """Win one seat, unless this node holds one."""
+        names = seat_names(self._session, role, self._count, deadline)
+        self.seating = seats_to_stand_for(self._session, role, names, deadline)
+        for seat in self._seats_to_elect():
+            outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
+            if outcome.verdict is not Verdict.LOST:  # after an unknown outcome, this node might get two seats
+                break
+        return outcome
+
+    def resign(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
+        """Give back all seats of this node."""
+        names = seat_names(self._session, role, self._count, deadline)
+        self.seating = read_seats(self._session, role, names, deadline)
+        resigned = None
+        for seat in self._seats_to_resign():
+            outcome = self._run(seat, (Verdict.RECALLED,), deadline, retry)
+            if outcome.verdict is Verdict.RECALLED:
+                resigned = seat.role, outcome
+            elif outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
+                return outcome
+        if resigned is not None:
+            self.name, outcome = resigned
+        return outcome
+
+    def _seats_to_elect(self) -> list[Seat]:
+        """Return this node's seats, and then the vacant ones. If none can be won, one yields the refusal."""
+        vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
+        candidates = [*self._own(), *vacant]
+        if self.seating.is_paused or not candidates:
+            return self.seating.seats[:1]
+        return candidates
+
+    def _seats_to_resign(self) -> list[Seat]:
+        """Return this node's seats. If it has none, one other seat yields the refusal."""
+        if own := self._own():
+            return own
+        others = self.seating.held or self.seating.seats
+        return others[:1]
+
+    def _own(self) -> list[Seat]:
+        return [seat for seat in self.seating.seats if seat.tenure.holder == self._session.node]
+
+    def _run(self, seat: Seat, yes: tuple[Verdict, ...], deadline: Deadline, retry: bool) -> Outcome:
+        self.name = seat.role
+        outcome = self._operation(seat.role, deadline=deadline, retry=retry)
+        if outcome.tenure is not None:
+            seat = seat._replace(tenure=outcome.tenure)
+            self.seating.seats[seat.number - 1] = seat
+        if outcome.verdict in yes:
+            self.changed.append(seat)
+        return outcome
