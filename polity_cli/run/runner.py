@@ -19,7 +19,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.watchdog import POLL_S, cannot_end
+from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_end
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
@@ -146,11 +146,11 @@ class Runner:
         for number in (signal.SIGTSTP, signal.SIGTTOU):
             if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
                 self._ignored.append(number)
-        self._order(f"until {self._holder.deadline_s}")
+        self._order(f"{WatchdogOrder.UNTIL} {self._holder.deadline_s}")
         if cancelling := cancelled_by():
-            self._watchdog.order(f"signal {cancelling}")
+            self._watchdog.order(f"{WatchdogOrder.SIGNAL} {cancelling}")
         self._forward_signals()  # before `go`, so that a stop signal cancels the start
-        self._watchdog.order(f"go {self._held.tenure.term}")
+        self._watchdog.order(f"{WatchdogOrder.GO} {self._held.tenure.term}")
 
     def wait(self) -> Ended:
         """Wait until the command has ended, and stop it if the role is lost."""
@@ -214,11 +214,11 @@ class Runner:
         order = self._renewals.step()
         is_new_loss = False
         if holder.lost:
-            is_new_loss = self._order("stop")
+            is_new_loss = self._order(WatchdogOrder.STOP)
         else:
-            self._order(f"until {holder.deadline_s}")
+            self._order(f"{WatchdogOrder.UNTIL} {holder.deadline_s}")
             if order is not Order.GO_ON and self._pid:
-                self._order("end")
+                self._order(WatchdogOrder.END)
         if order is not Order.GO_ON:
             self._stop_checks()
         if holder.is_stopping or self._stopped_by:
@@ -277,7 +277,7 @@ class Runner:
         with suppress(BlockingIOError):
             for number in os.read(self._wake, 4096):
                 if number != _ANSWERED[0]:
-                    self._watchdog.order(f"signal {number}")
+                    self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
 
     def _note_signal(self, number: int) -> None:
@@ -291,19 +291,19 @@ class Runner:
     def _handle_event(self, word: str, *rest: str) -> None:
         """Handle an event of the watchdog."""
         match word:
-            case "started":
+            case WatchdogEvent.STARTED:
                 self._pid = int(rest[0])
                 self._holder.on_start(boottime_s())
-            case "failed":
+            case WatchdogEvent.FAILED:
                 self._ended = self._unstarted(int(rest[0]))
-            case "cancelled":
+            case WatchdogEvent.CANCELLED:
                 why = "interrupted; nothing was started"
                 logger.info(why)
                 self._ended = Ended(128 + int(rest[0]), unstarted=why)
-            case "late":
+            case WatchdogEvent.LATE:
                 self._ended = Ended(ROLE_LOST, TOO_OLD, unstarted=TOO_OLD)
                 self._lose(TOO_OLD)
-            case "refused":
+            case WatchdogEvent.REFUSED:
                 name = signal.Signals(int(rest[0])).name
                 logger.warning(
                     "cannot pass %s on, because the command runs as another user. To end it: "
@@ -311,18 +311,18 @@ class Runner:
                     name,
                     self._pid,
                 )
-            case "stopping":
+            case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()
-            case "ending":
+            case WatchdogEvent.ENDING:
                 self._is_ending = True
                 self._report_ending()
-            case "left":
+            case WatchdogEvent.LEFT:
                 self._on_left_behind(" ".join(rest))
-            case "survivors":
+            case WatchdogEvent.SURVIVORS:
                 self._has_survivors = True
                 logger.error("%s", cannot_end(map(int, rest)))
-            case "ended":
+            case WatchdogEvent.ENDED:
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
 
     def _on_left_behind(self, names: str) -> None:

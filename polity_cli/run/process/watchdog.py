@@ -35,6 +35,7 @@ import select
 import signal
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from enum import StrEnum
 from math import ceil
 from typing import NamedTuple, NoReturn
 
@@ -58,6 +59,32 @@ _LAST_WORDS_S = 0.3
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
 """
+
+
+class WatchdogOrder(StrEnum):
+    """The first word of a line from the runner."""
+
+    UNTIL = "until"
+    GO = "go"
+    SIGNAL = "signal"
+    STOP = "stop"
+    END = "end"
+    DONE = "done"
+
+
+class WatchdogEvent(StrEnum):
+    """The first word of a line from the watchdog."""
+
+    STARTED = "started"
+    FAILED = "failed"
+    CANCELLED = "cancelled"
+    LATE = "late"
+    REFUSED = "refused"
+    ENDING = "ending"
+    STOPPING = "stopping"
+    LEFT = "left"
+    SURVIVORS = "survivors"
+    ENDED = "ended"
 
 
 class Duty(NamedTuple):
@@ -145,7 +172,7 @@ class _Watchdog:
             with showing_command(self._duty.lock_name, int(self.term)):
                 status = self._supervise()
             if status is not None:
-                self._report(f"ended {status}")
+                self._report(WatchdogEvent.ENDED, status)
         while not (self._is_done or self.is_orphan):
             self._follow_orders()
 
@@ -169,18 +196,18 @@ class _Watchdog:
         while not self.term:
             # Also read the orders that follow `go` in the pipe.
             for word, *rest in self._next_orders():
-                if word == "go":
+                if word == WatchdogOrder.GO:
                     self.term = rest[0]
                     os.environ["POLITY_TERM"] = self.term
-                elif word == "signal" and int(rest[0]) in STOP_SIGNALS:
+                elif word == WatchdogOrder.SIGNAL and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
             if self._is_done or self.is_orphan:
                 return False
         if cancelled_by:
-            self._report(f"cancelled {cancelled_by}")
+            self._report(WatchdogEvent.CANCELLED, cancelled_by)
             return False
         if boottime_s() >= self._deadline_s:
-            self._report("late")
+            self._report(WatchdogEvent.LATE)
             return False
         return True
 
@@ -188,9 +215,9 @@ class _Watchdog:
         try:
             command = launch(self._duty.argv, self._ignored, self._duty.stop_signal)
         except OSError as error:
-            self._report(f"failed {error.errno}")
+            self._report(WatchdogEvent.FAILED, error.errno)
             return None
-        self._report(f"started {command.pid}")
+        self._report(WatchdogEvent.STARTED, command.pid)
         return command
 
     def _let_run(self, command: RunningCommand) -> None:
@@ -198,7 +225,7 @@ class _Watchdog:
         while not (command.has_ended() or self._must_stop or self._is_done):
             left_s = self._deadline_s - boottime_s()
             if left_s <= 0:
-                self._report("stopping")
+                self._report(WatchdogEvent.STOPPING)
                 return
             command.reap_orphans()
             continue_if_stopped(command.pid, self._runner_group)
@@ -213,7 +240,7 @@ class _Watchdog:
             names = processes.describe(running[:_MOST_NAMED])  # before a signal ends them
             now_s = boottime_s()
             if now_s >= self._deadline_s:
-                self._report("stopping")
+                self._report(WatchdogEvent.STOPPING)
                 self._must_stop = True
             elif now_s >= until_s:
                 self._must_stop = True
@@ -221,7 +248,7 @@ class _Watchdog:
                 pause_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
                 self._follow_orders(command, min(pause_s, until_s - now_s, self._deadline_s - now_s))
             if self._must_stop or self._is_done or command.was_asked_to_end:
-                self._report(f"left {names}")
+                self._report(WatchdogEvent.LEFT, names)
                 return
             command.reap_orphans()
 
@@ -249,7 +276,7 @@ class _Watchdog:
                 pause_s = min(pause_s, ask_at_s - now_s)
             elif not was_asked:
                 if names_rest:
-                    self._report(f"left {processes.describe(running[:_MOST_NAMED])}")
+                    self._report(WatchdogEvent.LEFT, processes.describe(running[:_MOST_NAMED]))
                 command.ask_to_end(self._duty.kill_grace_s)
                 was_asked = True
             self._wait_for_end(command, pause_s)
@@ -266,7 +293,7 @@ class _Watchdog:
             running, search_s = _search(command)
             if running and boottime_s() >= give_up_at_s:
                 self.survivors = running
-                self._report(f"survivors {' '.join(map(str, running))}")
+                self._report(WatchdogEvent.SURVIVORS, *running)
                 return
 
     def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
@@ -279,16 +306,16 @@ class _Watchdog:
     ) -> None:
         """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
         for word, *rest in self._next_orders(limit_s, end_fd):
-            if word == "stop":
+            if word == WatchdogOrder.STOP:
                 self._must_stop = True
-            elif word == "end" and command is not None:
+            elif word == WatchdogOrder.END and command is not None:
                 self._must_stop = True
                 if not command.has_ended():
-                    self._report("ending")
-            elif word == "signal" and command is not None:
+                    self._report(WatchdogEvent.ENDING)
+            elif word == WatchdogOrder.SIGNAL and command is not None:
                 is_allowed = command.signal(int(rest[0]))
                 if not is_allowed:
-                    self._report(f"refused {rest[0]}")
+                    self._report(WatchdogEvent.REFUSED, rest[0])
 
     def _next_orders(self, limit_s: float | None = None, end_fd: int | None = None) -> Iterator[list[str]]:
         """Wait for orders, and yield the words of each. This also notes `until`, `done` and a dead runner."""
@@ -304,15 +331,16 @@ class _Watchdog:
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             order = line.decode().split()
-            if order[0] == "until":
+            if order[0] == WatchdogOrder.UNTIL:
                 self._deadline_s = float(order[1])
-            elif order[0] == "done":
+            elif order[0] == WatchdogOrder.DONE:
                 self._is_done = True
             yield order
 
-    def _report(self, event: str) -> None:
+    def _report(self, event: WatchdogEvent, *details: object) -> None:
+        line = " ".join(map(str, (event, *details)))
         with suppress(BrokenPipeError):
-            os.write(self._events, event.encode() + b"\n")
+            os.write(self._events, line.encode() + b"\n")
 
 
 def _search(command: RunningCommand) -> tuple[list[int], float]:

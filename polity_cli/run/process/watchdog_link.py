@@ -47,7 +47,7 @@ class WatchdogLink:
     def close(self) -> None:
         """Tell the watchdog that the run is over, and wait for it."""
         if self.pid:
-            self.order("done")
+            self.order(watchdog.WatchdogOrder.DONE)
             os.close(self.orders)
             os.close(self.events)
             self.wait()
