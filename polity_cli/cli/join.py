@@ -14,6 +14,7 @@ from polity_cli.cli.node_setup import SetupOptions, set_up, this_machine, with_s
 from polity_cli.cli.options import Command, Options, from_home
 from polity_cli.cli.terminal import say
 from polity_cli.errors import BadInput, NotFounded
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.setup import addresses
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.admission import Admission, admit, current_keys
@@ -73,7 +74,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         others = [
             Address(member.addr, member.port)
             for member in admission.members
-            if member.status == "alive" and machine.settings.namespace in member.tags
+            if member.status == MemberStatus.ALIVE and machine.settings.namespace in member.tags
         ]
         more = [other for other in others if other not in (target, node.address) and not is_local(other.host)]
         seeds = [str(address) for address in (typed, *sorted(more))][:_SEEDS]

@@ -10,6 +10,7 @@ from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import SerfError
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0
@@ -138,7 +139,7 @@ class ProgressLine:
         if not silent:
             return f"waiting: {have}"
         names = [
-            name if status.get(name, "gone") == "alive" else f"{name} ({status.get(name, 'gone')})"
+            name if status.get(name, "gone") == MemberStatus.ALIVE else f"{name} ({status.get(name, 'gone')})"
             for name in silent
         ]
         return f"waiting: {have}; no answer yet from {', '.join(names)}"

@@ -17,6 +17,7 @@ from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.spread import is_home
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.definition import Fence
@@ -52,7 +53,7 @@ def list_services(options: Options) -> int:
         session = invocation.connect()
         reports = read_reports(session, deadline=invocation.deadline)
         entries = _entries(reports, session.node)
-        members = [member.name for member in session.members() if member.status != "left"]
+        members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
         silent = sorted(node for node in members if node not in reports)
         rows = [_row(entry, _remark(session, entry, invocation.deadline)) for entry in entries]
         lines = columns([_HEAD, *rows]) if rows else ["No service is known; `polity service add` sets one up"]

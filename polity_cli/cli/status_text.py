@@ -8,6 +8,7 @@ from typing import Any
 from polity_cli.cli.electorate_text import counted
 from polity_cli.cli.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.status import View
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
@@ -127,7 +128,11 @@ def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
     versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]
     if len({version for _, version in versions}) > 1:
         lines.append(printable(f"  versions differ: {grouped(versions)}"))
-    unseen = [node["node"] for node in data["nodes"] if node["status"] == "alive" and not node["has_report"]]
+    unseen = [
+        node["node"]
+        for node in data["nodes"]
+        if node["status"] == MemberStatus.ALIVE and not node["has_report"]
+    ]
     if unseen:
         lines.append(f"  no report, so disk, clock and starts are not known: {_names(unseen, most is None)}")
     return lines
@@ -144,7 +149,7 @@ def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
         state = node["status"]
         if name in cannot_write:
             state += ", but cannot write"
-        elif state == "alive" and name in answers and not answers[name]:
+        elif state == MemberStatus.ALIVE and name in answers and not answers[name]:
             state += ", but does not answer"
         groups[name not in answers, state].append(name)
     return groups

@@ -14,6 +14,7 @@ from polity_cli.consensus.enrolment import Wish
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import nodes_that_left
 from polity_cli.membership.voters import Plan, VoterList
+from polity_cli.serf.member_status import MemberStatus
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -150,7 +151,7 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
     still_tagged = [
         node.name
         for node in session.members()
-        if node.votes and node.status == "alive" and node.name in removed
+        if node.votes and node.status == MemberStatus.ALIVE and node.name in removed
     ]
     note = ""
     if still_tagged:

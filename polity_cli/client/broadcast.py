@@ -19,6 +19,7 @@ from polity_cli.consensus.machine import Machine, Randomness, S, Step
 from polity_cli.consensus.operation import Pace, Purpose, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Network, Received
@@ -263,7 +264,7 @@ class Broadcaster:
 
     def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
         """The voters worth waiting for: alive in Serf, and with a ledger that was not rolled back."""
-        names = {node.name for node in self.network.members() if node.status == "alive"}
+        names = {node.name for node in self.network.members() if node.status == MemberStatus.ALIVE}
         return frozenset(
             e.voter for e in voters if e.node in names and not self.rollbacks.has(e.node, e.voter)
         )

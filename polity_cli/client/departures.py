@@ -5,6 +5,7 @@ quorum has seen the node return, no quorum reports that it has left.
 """
 
 from polity_cli.client.session import Session
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Response
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.departures import NO, YES, query_name
@@ -16,7 +17,7 @@ _TIMEOUTS_S = (1.0, 10.0)
 def has_left(session: Session, name: str) -> bool:
     """Whether a quorum saw the node `name` leave, and not come back. Raises PolityError."""
     electorate = session.electorate()
-    alive = {node.name for node in session.members() if node.status == "alive"}
+    alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
     query = query_name(session.namespace)
     payload = name.encode(errors="surrogateescape")
     answers: dict[str, bytes] = {}

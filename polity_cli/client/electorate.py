@@ -13,6 +13,7 @@ from polity_cli.consensus.names import known_as
 from polity_cli.consensus.survey import QUICK_ASKS
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import NoQuorum, SerfError
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 
@@ -24,7 +25,7 @@ def roll_call(
 
     Waits for the living nodes that have the voters' tag or are `enrolled`, and longer for the `awaited` ones.
     """
-    alive = {node.name: node.votes for node in session.members() if node.status == "alive"}
+    alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
     expected = {name for name, votes in alive.items() if votes or name in enrolled}
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {

@@ -17,6 +17,7 @@ from polity_cli.errors import (
     RoleUnfilled,
     SlotTaken,
 )
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
 TRY_AGAIN = "this command cannot take effect later, so it is safe to try again; see `polity voters`"
@@ -104,7 +105,7 @@ def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
     if tenure.holder is None or tenure.is_paused or not members:
         return ""
     word = next((node.status for node in members if node.name == tenure.holder), "no member")
-    return "" if word in ("alive", "leaving") else f", and is {word} in Serf"
+    return "" if word in (MemberStatus.ALIVE, MemberStatus.LEAVING) else f", and is {word} in Serf"
 
 
 def recall_words(role: str, tenure: Tenure) -> str:

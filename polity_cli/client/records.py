@@ -12,6 +12,7 @@ from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.errors import LedgerError, NoQuorum, NotFounded
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import Ledger
@@ -71,7 +72,11 @@ class ElectorateRecords:
     def _no_record(self) -> NotFounded | NoQuorum:
         """A voter that has lost its ledger answers like a voter before the founding, so others must agree."""
         members = self._voters.network.members()
-        tagged = {node.name for node in members if node.votes and node.status in ("alive", "failed")}
+        tagged = {
+            node.name
+            for node in members
+            if node.votes and node.status in (MemberStatus.ALIVE, MemberStatus.FAILED)
+        }
         answered = sorted(self._unfounded)
         silent = sorted(tagged - self._unfounded)
         if silent:
@@ -138,7 +143,9 @@ class ElectorateRecords:
         if self._ledger is None or self._ledger.me().polity != NO_POLITY:
             return
         tagged = {
-            node.name for node in self._voters.network.members() if node.votes and node.status == "alive"
+            node.name
+            for node in self._voters.network.members()
+            if node.votes and node.status == MemberStatus.ALIVE
         }
         # A time limit of its own: a roll call that is cut short would miss the other polity.
         pages = queries.roll_call(

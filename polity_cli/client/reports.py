@@ -8,6 +8,7 @@ from time import monotonic, time
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, NodeReport, Phase, WorkReport
@@ -57,7 +58,7 @@ def read_reports(
 
 
 def alive_nodes(session: Session) -> list[str]:
-    return [node.name for node in session.members() if node.status == "alive"]
+    return [node.name for node in session.members() if node.status == MemberStatus.ALIVE]
 
 
 def why_unfit(report: NodeReport, work: WorkReport) -> str:

@@ -41,6 +41,7 @@ from polity_cli.consensus.tenure import (
 )
 from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, LedgerError
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
@@ -311,7 +312,7 @@ class Session:
         guard: the newest slot that was used. For `leased` see `elect`, and for `pinned` `run/pins.py`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
-        alive = sorted(node.name for node in self.members() if node.status == "alive")
+        alive = sorted(node.name for node in self.members() if node.status == MemberStatus.ALIVE)
         if to not in alive and not anew:
             raise BadInput(
                 f"Serf does not show {to} alive, so {role} is not transferred to it",

@@ -7,6 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.places import Place, RoleQueue, UnfitNote, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -137,7 +138,7 @@ def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str,
     notes = sorted(UnfitNote.of(place) for place in places)
     if not notes:
         return {}
-    alive = {node.name for node in members if node.status == "alive"}
+    alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
     return {note.node: note.why for note in notes if note.node in alive}
 
 
@@ -177,5 +178,5 @@ def _voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
 
 def waiting_nodes(places: Iterable[Place], members: Collection[Node]) -> list[str]:
     """Return the nodes of these places that Serf shows alive, in serving order, each node once."""
-    alive = {node.name for node in members if node.status == "alive"}
+    alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
     return list(dict.fromkeys(place.node for place in places if place.node in alive))

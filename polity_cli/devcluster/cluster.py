@@ -18,6 +18,7 @@ from polity_cli.devcluster.node import DevNode, PortTaken
 from polity_cli.devcluster.settings import Settings, Voters
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
@@ -242,5 +243,5 @@ class DevCluster:
 def _alive_for(node: DevNode) -> set[str] | None:
     """Return the names of the nodes that this node sees alive, or None if its agent does not answer."""
     with contextlib.suppress(SerfError):
-        return {name for name, status in node.members().items() if status == "alive"}
+        return {name for name, status in node.members().items() if status == MemberStatus.ALIVE}
     return None

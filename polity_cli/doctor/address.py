@@ -8,6 +8,7 @@ from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import GOSSIP_PORT, SerfConfig
 from polity_cli.serf.connection import format_address, parse_address
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host, process_at
 from polity_cli.serf.snapshot import read_snapshot
 from polity_cli.serf.types import Member
@@ -37,10 +38,18 @@ def running_address(config: SerfConfig, rpc_addr: str, me: Member) -> tuple[str,
 def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
     """Return `polity join` with the address of another node; "" if this node knows none."""
     known = [
-        *(format_address(member.addr, member.port) for member in others if member.status == "alive"),
+        *(
+            format_address(member.addr, member.port)
+            for member in others
+            if member.status == MemberStatus.ALIVE
+        ),
         *read_snapshot(config.text("snapshot_path")).alive,
         *config.entries("retry_join"),
-        *(format_address(member.addr, member.port) for member in others if member.status == "failed"),
+        *(
+            format_address(member.addr, member.port)
+            for member in others
+            if member.status == MemberStatus.FAILED
+        ),
     ]
     own = format_address(*address) if (address := configured_address(config)) else ""
     seed = next((each for each in known if each not in ("", own)), "").removesuffix(f":{GOSSIP_PORT}")

@@ -35,6 +35,7 @@ from polity_cli.doctor.units import check_units
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.system.disks import hung_disk
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
@@ -95,7 +96,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     """The checks that need the Serf agent. Raises SerfError if the agent fails."""
     node = node_name(serf)
     members = serf.members()
-    alive = sum(member.status == "alive" for member in members)
+    alive = sum(member.status == MemberStatus.ALIVE for member in members)
     yield Finding("serf", OK, f"the agent of {node} answers at {settings.rpc_addr}; nodes alive: {alive}")
     me = next((member for member in members if member.name == node), None)
     tags = me.tags if me else {}

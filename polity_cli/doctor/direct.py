@@ -20,6 +20,7 @@ from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.errors import LedgerError
 from polity_cli.run.job import Bounds
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
@@ -49,7 +50,7 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     endpoints = {
         member.name: Endpoint.of(member.tags.get(tag, ""))
         for member in members
-        if member.status == "alive" and settings.namespace in member.tags
+        if member.status == MemberStatus.ALIVE and settings.namespace in member.tags
     }
     listening = {name for name, endpoint in endpoints.items() if endpoint}
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
@@ -92,7 +93,7 @@ def _check_leases(
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):
             leases = [lease for lease in ledger.running_leases() if not is_place(lease.role)]
-    alive = [member for member in members if member.status == "alive"]
+    alive = [member for member in members if member.status == MemberStatus.ALIVE]
     linked = {member.name for member in alive if tag_name(settings.namespace) in member.tags} - {*unreached}
     voters = {member.name for member in alive if member.tags.get(settings.namespace) == VOTER_TAG}
     if 2 * len(voters & linked) > len(voters):

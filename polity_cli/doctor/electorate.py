@@ -14,6 +14,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
 from polity_cli.membership.fault_tolerance import way_to_spare
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
 # The answer of each node's voter, by the node's name.
@@ -36,7 +37,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     try:
         electorate = ask_for_electorate(session, Deadline(_TIMEOUT_S))
     except PolityError as error:
-        alive = [m.name for m in session.members() if m.votes and m.status == "alive"]
+        alive = [m.name for m in session.members() if m.votes and m.status == MemberStatus.ALIVE]
         advice = error.hint
         if alive and str(error) == NOBODY_ANSWERED:
             advice = (
@@ -47,7 +48,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         return
     members = session.members()
     status = {member.name: member.status for member in members}
-    is_alone = not any(name != node and word == "alive" for name, word in status.items())
+    is_alone = not any(name != node and word == MemberStatus.ALIVE for name, word in status.items())
     if electorate is None:
         advice = "found one with `polity found`"
         if any(member.expects for member in members):
@@ -59,7 +60,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     if electorate.is_joint:
         text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
         yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
-    tagged = {m.name for m in members if m.votes and m.status == "alive"}
+    tagged = {m.name for m in members if m.votes and m.status == MemberStatus.ALIVE}
     present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
     rolled_back = session.rolled_back
@@ -89,7 +90,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     elif node in present and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_record(electorate, node, present)
     former = [name for name, voter in others.items() if electorate.node_of(voter) == name]
-    former = sorted(name for name in former if name not in present and status.get(name) != "alive")
+    former = sorted(name for name in former if name not in present and status.get(name) != MemberStatus.ALIVE)
     if votes and node in present:
         yield from _check_enrolment(electorate, node, present[node].voter, has_quorum, former)
     silent = sorted(tagged - {*present, *rolled_back})
@@ -144,7 +145,7 @@ def _check_changed_nodes(
 ) -> Iterator[Finding]:
     """Other nodes that were retired or renamed, or got another disk, and are still enrolled as before."""
     others = sorted({e.node for e in electorate.voters} - {node})
-    left = [name for name in others if status.get(name) == "left" and name not in present]
+    left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in present]
     if left:
         advice = "start serf there again; if the node is retired or renamed, run `polity voters sync` here"
         yield Finding("left voters", WARN, f"{', '.join(left)}: left Serf, but still enrolled", advice)

@@ -36,6 +36,7 @@ from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
 from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
@@ -266,7 +267,7 @@ class FailoverManager:
 
     def _read_members(self, session: Session) -> frozenset[str]:
         """Return the nodes that Serf shows alive. If they include no quorum, take-overs are held back."""
-        alive = frozenset(node.name for node in session.members() if node.status == "alive")
+        alive = frozenset(node.name for node in session.members() if node.status == MemberStatus.ALIVE)
         electorate = own_voter.electorate(session)
         if electorate is not None:
             voters = {e.voter for e in electorate.voters if e.node in alive}

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s
 
 VACANCY_DELAY_S = 2.0
@@ -171,7 +172,7 @@ def _state(seen: Observation) -> HolderState:
         return HolderState.HELD
     if seen.status is None:
         return HolderState.UNLISTED
-    return HolderState.GONE if seen.status in ("failed", "left") else HolderState.HELD
+    return HolderState.GONE if seen.status in (MemberStatus.FAILED, MemberStatus.LEFT) else HolderState.HELD
 
 
 def _continues(before: RoleView, tenure: Tenure, state: HolderState, now_s: float) -> bool:

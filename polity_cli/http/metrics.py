@@ -17,6 +17,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.http.durations import Durations
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.work import Level
 from polity_cli.version import __version__
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -211,7 +212,9 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
 
 
 def _is_gone(row: dict[str, Any]) -> bool:
-    return row["holder"] not in (None, PAUSED) and row["holder_status"] not in ("alive", "leaving")
+    if row["holder"] in (None, PAUSED):
+        return False
+    return row["holder_status"] not in (MemberStatus.ALIVE, MemberStatus.LEAVING)
 
 
 def _slots(slots: list[dict[str, Any]]) -> Metric:

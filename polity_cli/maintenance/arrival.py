@@ -18,6 +18,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance.patience import Obstacle, blocked, soon
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import LONGEST_START_S, STEADY_S, Phase, WorkReport
 
@@ -138,7 +139,7 @@ class Arrival:
         """Return for how long a node without a report has had its lease, or None if it is not alive."""
         self._leased_since_s = min(self._leased_since_s, monotonic())
         leased_s = monotonic() - self._leased_since_s
-        return leased_s if session.status_of([node]).get(node) == "alive" else None
+        return leased_s if session.status_of([node]).get(node) == MemberStatus.ALIVE else None
 
     def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Return `ends` by the role's log. A person's recall, or another drain, counts against no node."""

@@ -18,6 +18,7 @@ from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run.takeover import Lapses
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
@@ -90,7 +91,7 @@ class Objections:
 
         Else two drains could wait for each other, or this one could leave the service without any run.
         """
-        alive = {member.name for member in session.members() if member.status == "alive"}
+        alive = {member.name for member in session.members() if member.status == MemberStatus.ALIVE}
         if self._node not in alive:
             return None
         drained = drained_in(tenures).keys() - {self._node}

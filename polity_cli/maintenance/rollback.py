@@ -12,6 +12,7 @@ from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import Return
 from polity_cli.maintenance.moved_services import Failure, way_back
 from polity_cli.maintenance.patience import Patience, decided, soon
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
 
@@ -29,7 +30,7 @@ def roll_back(patience: Patience, node: str, mark_term: int, failure: Failure) -
 
 def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Session) -> None:
     """Remove the mark, or raise StillWorking. Only the latest drain of a living node undrains it."""
-    if not failure.was_settled and session.status_of([node]).get(node) == "alive":
+    if not failure.was_settled and session.status_of([node]).get(node) == MemberStatus.ALIVE:
         remove_mark(session, node, f"{failure.arrival.seat} has not come up elsewhere", mark_term)
     if is_drained(session, node, soon()):
         raise StillWorking(

@@ -16,6 +16,7 @@ from polity_cli.errors import BadInput, StillWorking
 from polity_cli.maintenance.arrival import Arrival, Return
 from polity_cli.maintenance.patience import Obstacle, Patience
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -40,7 +41,7 @@ def check_target(
     statuses = {node.name: node.status for node in session.members()}
     to = known_as(to, statuses)
     # In these cases the transfer has its own answer, or stops no run.
-    if statuses.get(to) != "alive":
+    if statuses.get(to) != MemberStatus.ALIVE:
         return ""
     check_undrained(session, role, to, deadline)
     if term not in (None, tenure.term) or (holder and known_as(holder, statuses) != tenure.holder):

@@ -3,6 +3,7 @@
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
+from polity_cli.serf.member_status import MemberStatus
 
 
 def summary(found: VoterList) -> dict[str, object]:
@@ -33,11 +34,12 @@ def advice_on_voters(voter_list: VoterList) -> str:
     replaced = [row.node for row in others if row.node in enrolled and row.voter not in node_of]
     new = [row.node for row in others if row.node not in enrolled and row.voter not in node_of]
     absent = [row for row in enrolled.values() if not row.answers]
-    gone = [row.node for row in absent if row.status != "alive"]
+    gone = [row.node for row in absent if row.status != MemberStatus.ALIVE]
     silent = [
         row.node
         for row in absent
-        if row.status == "alive" and row.node not in (*replaced, *rolled_back, *voter_list.disk_faults)
+        if row.status == MemberStatus.ALIVE
+        and row.node not in (*replaced, *rolled_back, *voter_list.disk_faults)
     ]
     parts = []
     if voter_list.electorate.is_joint:

@@ -15,6 +15,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.wire import electorate_codec
@@ -83,7 +84,11 @@ def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | No
 
 
 def future_voters(members: Iterable[Node]) -> list[Node]:
-    return [node for node in members if node.votes and node.status in ("alive", "failed", "leaving")]
+    return [
+        node
+        for node in members
+        if node.votes and node.status in (MemberStatus.ALIVE, MemberStatus.FAILED, MemberStatus.LEAVING)
+    ]
 
 
 def expected_voters(members: Iterable[Node]) -> int:
@@ -91,7 +96,7 @@ def expected_voters(members: Iterable[Node]) -> int:
 
     A node that has left may have a polity in its ledger, and would not be asked. So its plan does not count.
     """
-    return max((node.expects for node in members if node.status != "left"), default=0)
+    return max((node.expects for node in members if node.status != MemberStatus.LEFT), default=0)
 
 
 def rule_for(voters: int) -> QuorumRule:

@@ -38,6 +38,7 @@ from polity_cli.consensus.enrolment import MOST_VOTERS, can_spare_any
 from polity_cli.errors import BadInput
 from polity_cli.membership import voters
 from polity_cli.membership.voters import VoterList
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import files, locks
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -64,18 +65,22 @@ class Absences(NamedTuple):
 
     @property
     def left(self) -> frozenset[str]:
-        return frozenset(node for node, status, _ in self.seen if status == "left")
+        return frozenset(node for node, status, _ in self.seen if status == MemberStatus.LEFT)
 
     def after(self, pause_s: float) -> "Absences":
         """The absences that still count if the last check was `pause_s` seconds ago."""
         if abs(pause_s) <= _UNWATCHED_S:
             return self
-        return Absences(tuple(absence for absence in self.seen if absence[1] != "left"))
+        return Absences(tuple(absence for absence in self.seen if absence[1] != MemberStatus.LEFT))
 
     def updated(self, nodes: Iterable[Node], now_s: float) -> "Absences":
         """The absences according to the current status of these nodes. Nodes that came back are dropped."""
         before = {(node, status): since for node, status, since in self.seen}
-        gone = [(node.name, node.status) for node in nodes if node.status in ("left", "failed")]
+        gone = [
+            (node.name, node.status)
+            for node in nodes
+            if node.status in (MemberStatus.LEFT, MemberStatus.FAILED)
+        ]
         # If the clock was set back, an absence restarts now. Otherwise its grace period would last too long.
         return Absences(
             tuple(
@@ -85,7 +90,10 @@ class Absences(NamedTuple):
 
     def over(self, limits: ReconcileSettings, now_s: float) -> frozenset[str]:
         """The nodes that have been absent for longer than allowed."""
-        limit_of = {"left": limits.leave_grace_s, "failed": limits.strike_failed_after_s}
+        limit_of: dict[str, float | None] = {
+            MemberStatus.LEFT: limits.leave_grace_s,
+            MemberStatus.FAILED: limits.strike_failed_after_s,
+        }
         return frozenset(
             node
             for node, status, since in self.seen
@@ -110,7 +118,8 @@ def is_due(
     if voter and node in enrolled and electorate.node_of(voter) != node:
         return True
     has_room = len(enrolled) < MOST_VOTERS
-    return has_room and any(m.votes and m.status == "alive" and m.name not in enrolled for m in members)
+    tagged = [member for member in members if member.votes and member.status == MemberStatus.ALIVE]
+    return has_room and any(member.name not in enrolled for member in tagged)
 
 
 def reconcile(
@@ -268,7 +277,7 @@ def _turn(electorate: Electorate, session: Session) -> int:
     alive = sorted(
         (node.name not in enrolled, node.name)
         for node in session.members()
-        if node.votes and node.status == "alive"
+        if node.votes and node.status == MemberStatus.ALIVE
     )
     names = [name for _, name in alive]
     return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
@@ -286,7 +295,7 @@ def _record_absences(session: Session, voters: Collection[str], state_dir: str, 
             with suppress(OSError):
                 departures.see(name, nodes[name].status)
         else:
-            nodes[name] = Node(name, "left" if name in departures else "failed", True)
+            nodes[name] = Node(name, MemberStatus.LEFT if name in departures else MemberStatus.FAILED, True)
     path = file_of(state_dir, session.namespace, session.node, "absences")
     known = _read(path, now_s)
     absences = known.updated(nodes.values(), now_s)

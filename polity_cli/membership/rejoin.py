@@ -27,6 +27,7 @@ from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import GOSSIP_PORT, SerfConfig, read_serf_config
 from polity_cli.serf.connection import format_address, parse_address
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.snapshot import SerfSnapshot, read_snapshot
 from polity_cli.serf.types import Member, Response
 from polity_cli.system import locks
@@ -63,7 +64,9 @@ class SerfView(NamedTuple):
     @property
     def alive(self) -> dict[str, str]:
         """The address of each node that is alive, this node included."""
-        return {m.name: format_address(m.addr, m.port) for m in self.members if m.status == "alive"}
+        return {
+            m.name: format_address(m.addr, m.port) for m in self.members if m.status == MemberStatus.ALIVE
+        }
 
     @property
     def enrolled(self) -> set[str]:
@@ -96,7 +99,7 @@ def updated(book: Mapping[str, str], view: SerfView) -> dict[str, str]:
     voters = view.voters
     new = {name: address for name, address in book.items() if name in voters or not view.has_quorum}
     for member in view.members:
-        if member.name in voters and (member.status == "alive" or member.name not in new):
+        if member.name in voters and (member.status == MemberStatus.ALIVE or member.name not in new):
             new[member.name] = format_address(member.addr, member.port)
     return new
 

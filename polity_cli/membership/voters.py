@@ -21,6 +21,7 @@ from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport
 
@@ -233,7 +234,7 @@ def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -
     """The wish to enrol every member with the voters' tag that answers, and to remove the nodes `gone`."""
     members = session.members()
     tagged = {
-        node.name for node in members if node.votes and node.status == "alive"
+        node.name for node in members if node.votes and node.status == MemberStatus.ALIVE
     } - found.disk_faults.keys()
     mine = found.electorate
     answering = {
@@ -289,7 +290,9 @@ def carry_out(
 def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
     """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
     found = voter_list(session, deadline=deadline, awaited=nodes)
-    alive = sum(row.enrolled and row.status == "alive" and not row.disk_fault for row in found.voters)
+    alive = sum(
+        row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault for row in found.voters
+    )
     while found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set():
         again = voter_list(session, deadline=deadline, awaited=nodes)
         found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short

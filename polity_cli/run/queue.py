@@ -13,6 +13,7 @@ from polity_cli.consensus.places import NEAREST, Place, RoleQueue
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import PolityError
 from polity_cli.run.run_locks import has_waiter, lock_number
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -99,7 +100,7 @@ class QueueView:
         if not self._ahead:
             return Position()
         status = session.status_of({place.node for place in self._ahead})
-        alive = [place for place in self._ahead if status.get(place.node) == "alive"]
+        alive = [place for place in self._ahead if status.get(place.node) == MemberStatus.ALIVE]
         here = sum(place.node == self._own.node for place in alive)
         return Position(len(alive) + self._skipped * len(alive) // len(self._ahead), here)
 

@@ -27,6 +27,7 @@ from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, Seats
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 
@@ -185,7 +186,7 @@ def _successions(
         role = role_of_seat(seat, uses)
         queues[seat] = queue_of(session, role, deadline=deadline) or RoleQueue()
     nodes = {place.node for queue in queues.values() for place in queue.places}
-    alive = {node for node, status in session.status_of(nodes).items() if status == "alive"}
+    alive = {node for node, status in session.status_of(nodes).items() if status == MemberStatus.ALIVE}
     successions = []
     for seat, queue in queues.items():
         places = [place for place in queue.places if place.node in alive and place.node != holder]

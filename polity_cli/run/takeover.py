@@ -31,6 +31,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 
 FIRST_LEASE_S = 15.0
@@ -139,7 +140,7 @@ class HolderWatch:
 
 def seems_alive(session: Session, node: str | None) -> bool:
     """Return whether Serf showed the node alive at the session's last operation."""
-    return any(member.name == node and member.status == "alive" for member in session.last_members)
+    return any(member.name == node and member.status == MemberStatus.ALIVE for member in session.last_members)
 
 
 class Lapses:

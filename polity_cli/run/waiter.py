@@ -44,6 +44,7 @@ from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.run.spread import Heir
 from polity_cli.run.use import is_service, record_if_locked_out
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 
@@ -291,7 +292,7 @@ class Waiter:
         if self._failed_s == -inf:
             return False
         has_agent = session.has_agent
-        alive = [node for node in session.members() if node.status == "alive"]
+        alive = [node for node in session.members() if node.status == MemberStatus.ALIVE]
         voters = frozenset(node.name for node in alive if node.votes)
         earlier_voters, had_agent = self._reachable or (voters, has_agent)
         self._reachable = (voters, has_agent)

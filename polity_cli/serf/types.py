@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Member(NamedTuple):
-    """A node as an agent sees it. `status` is alive, leaving, left or failed, and `addr` an IP address."""
+    """A node as an agent sees it. `status` is a word of `MemberStatus`, and `addr` an IP address."""
 
     name: str
     addr: str

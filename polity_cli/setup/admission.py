@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput, NotFounded, TwoPolities
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.setup import scout
 from polity_cli.setup.addresses import Address
@@ -47,7 +48,7 @@ def admit(
         )
     known = machine.serf.others if machine.serf else ()
     keys = current_keys(machine)
-    if any((member.addr, member.port) == seed and member.status == "alive" for member in known):
+    if any((member.addr, member.port) == seed and member.status == MemberStatus.ALIVE for member in known):
         admission = Admission(keys, known)
     else:
         scout.check_port(seed)
@@ -86,7 +87,7 @@ def _try_keys(
 def _check_name(machine: LocalMachine, node: NodeSetup, members: Sequence[Member]) -> None:
     for member in members:
         is_this_node = (member.addr, member.port) == node.address or is_local(member.addr)
-        if member.name == node.name and member.status == "alive" and not is_this_node:
+        if member.name == node.name and member.status == MemberStatus.ALIVE and not is_this_node:
             error = name_taken(node, member.addr)
             if machine.original is None and machine.config.text("node_name") == node.name:
                 error.hint = "if this machine is a copy of that one, add --new-node and another --name"

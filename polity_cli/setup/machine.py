@@ -16,6 +16,7 @@ from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfUnreachable, SerfUntrusted
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
 from polity_cli.serf.listener import check_user
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.setup.keys import KEYRING
 from polity_cli.system import systemd
@@ -77,7 +78,9 @@ class LocalMachine(NamedTuple):
     @property
     def peers(self) -> list[Member]:
         """The other nodes that this machine's Serf shows alive."""
-        return [member for member in self.serf.others if member.status == "alive"] if self.serf else []
+        if self.serf is None:
+            return []
+        return [member for member in self.serf.others if member.status == MemberStatus.ALIVE]
 
     def electorate(self, node: str) -> Electorate | None:
         """Return the record of the polity that this node's ledger belongs to."""
@@ -93,7 +96,8 @@ class LocalMachine(NamedTuple):
             return False
         # Debian starts Serf without any configuration.
         # That counts as configured only if the node has joined a cluster.
-        has_joined = self.serf is not None and any(member.status != "left" for member in self.serf.others)
+        others = self.serf.others if self.serf else ()
+        has_joined = any(member.status != MemberStatus.LEFT for member in others)
         return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
 
 

@@ -18,6 +18,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, answering_voters
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
 from polity_cli.status.judge_nodes import Voters
 from polity_cli.status.survey import Survey
@@ -207,7 +208,8 @@ class Status:
     def _role_data(self, seat: SeatFacts, holder: Node | None) -> dict[str, object]:
         """Return a seat as a JSON object. `holder` is its holder, as far as Serf knows that node."""
         change = self._survey.changes.latest(seat.name)
-        is_gone = seat.is_held and (holder is None or holder.status not in ("alive", "leaving"))
+        is_present = holder is not None and holder.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
+        is_gone = seat.is_held and not is_present
         is_stuck = self._confirmed_at is not None and (is_gone or seat.idle is not None)
         return {
             "role": seat.name,
@@ -241,7 +243,9 @@ def _nodes(
     """List Serf's members, and the voters that Serf does not know. Of those that have left, only voters."""
     voters = {row.node for row in found.voters if row.enrolled} if found else set()
     known = {
-        node.name: node.status for node in session.members() if node.status != "left" or node.name in voters
+        node.name: node.status
+        for node in session.members()
+        if node.status != MemberStatus.LEFT or node.name in voters
     }
     statuses = dict.fromkeys(voters, "unknown") | known
     return [

@@ -23,6 +23,7 @@ from polity_cli.consensus.operation import Order, Outcome, Pace, Proposer, Purpo
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
 from polity_cli.errors import BadConfiguration
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
@@ -35,7 +36,7 @@ class Voters:
         self.lock = threading.RLock()
         voters = [Enrolled(node.encode(), node) for node in nodes]
         self.electorate = first_record(os.urandom(8), voters, QuorumPercentage(0.5, 2))
-        self.members = tuple(Node(node, "alive", votes=True) for node in nodes)
+        self.members = tuple(Node(node, MemberStatus.ALIVE, votes=True) for node in nodes)
         self.has_quorum = True
         self.tenures: dict[str, Tenure] = {}
         self.logs: dict[str, list[HistoryEntry]] = defaultdict(list)

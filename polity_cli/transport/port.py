@@ -25,7 +25,7 @@ class Received(NamedTuple):
 class Node(NamedTuple):
     """A node as the failure detector knows it.
 
-    `status` is Serf's word: alive, leaving, left or failed. `votes` is True if the node has the voters' tag.
+    `status` is a word of `MemberStatus`. `votes` is True if the node has the voters' tag.
     `address` is the node's gossip address, or empty if unknown. `expects` is the number of voters that
     `polity init` on that node has planned for the founding, or 0.
     """

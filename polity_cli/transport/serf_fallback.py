@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from polity_cli.consensus.messages import Query
 from polity_cli.errors import SerfError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
@@ -36,7 +37,7 @@ class SerfFallback(SerfNetwork):
 
     def assume_members(self, voters: Collection[str]) -> None:
         """Forget the members. The `voters` count as alive until Serf has listed its members again."""
-        self._nodes = tuple(Node(name, "alive", votes=True) for name in voters)
+        self._nodes = tuple(Node(name, MemberStatus.ALIVE, votes=True) for name in voters)
 
     def ask(self, message: Query, *, again: bool) -> None:
         if again or not (self._has_failed and self._is_optional()):
@@ -71,7 +72,7 @@ class SerfFallback(SerfNetwork):
         queued = int(self._serf.stats().get("serf", {}).get("query_queue") or 0)
         if queued <= _MOST_QUEUED_AMONG_MANY:
             return True
-        alive = sum(node.status == "alive" for node in self.last_members or self.members())
+        alive = sum(node.status == MemberStatus.ALIVE for node in self.last_members or self.members())
         if alive <= 1:  # the queue of a lone node never drains
             return True
         return alive <= _FEW_NODES and queued <= _MOST_QUEUED

@@ -9,6 +9,7 @@ from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import ethernet
 from polity_cli.system.clock import Deadline
 from polity_cli.system.ethernet import IP
@@ -115,7 +116,7 @@ def _other_holder(session: Session, role: str, deadline: Deadline) -> _Holder | 
 
 
 def _node_ips(session: Session) -> dict[str, IP]:
-    alive = [node for node in session.members() if node.status == "alive" and node.address]
+    alive = [node for node in session.members() if node.status == MemberStatus.ALIVE and node.address]
     return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
 
 

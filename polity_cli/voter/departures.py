@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from polity_cli.config.paths import file_of
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import files
 from polity_cli.voter.address_book import AddressBook
 
@@ -18,7 +19,11 @@ YES = b"yes"
 NO = b"no"
 ASKS_ADDRESS = b"\0"
 """Before a name, asks for the node's address instead. Earlier versions see an unknown name, and answer NO."""
-_STATUS_AFTER = {"member-join": "alive", "member-failed": "failed", "member-leave": "left"}
+_STATUS_AFTER = {
+    "member-join": MemberStatus.ALIVE,
+    "member-failed": MemberStatus.FAILED,
+    "member-leave": MemberStatus.LEFT,
+}
 
 
 def query_name(namespace: str) -> str:
@@ -54,10 +59,10 @@ class Departures:
 
     def see(self, name: str, status: str) -> None:
         """Record the status that Serf shows for a voter. Raises OSError."""
-        if status == "left" and name not in self:
+        if status == MemberStatus.LEFT and name not in self:
             with suppress(FileExistsError):
                 files.create(self._path(name), b"")
-        elif status in ("alive", "failed") and name in self:
+        elif status in (MemberStatus.ALIVE, MemberStatus.FAILED) and name in self:
             os.unlink(self._path(name))  # works on a full disk too
             files.sync(self._state_dir)
 

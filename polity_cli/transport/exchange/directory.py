@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from polity_cli.errors import SerfError, SerfRequestError
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
@@ -87,12 +88,12 @@ class Directory:
         unlinked = set()
         for member in members:
             endpoint = Endpoint.of(member.tags.get(tag, ""))
-            if member is me or member.status not in ("alive", "failed"):
+            if member is me or member.status not in (MemberStatus.ALIVE, MemberStatus.FAILED):
                 continue
-            if endpoint is not None and (member.status == "alive" or endpoint not in outdated):
+            if endpoint is not None and (member.status == MemberStatus.ALIVE or endpoint not in outdated):
                 # Serf may be down on a node whose agent still answers.
                 peers[member.name] = Peer(endpoint.host or member.addr, endpoint)
-            elif member.status == "alive" and member.name in tagged:
+            elif member.status == MemberStatus.ALIVE and member.name in tagged:
                 unlinked.add(member.name)
         if self._bound is None:
             self._bound = self._find_bound(me.port)
