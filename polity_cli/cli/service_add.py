@@ -22,12 +22,13 @@ from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes
-from polity_cli.units import admission, inspection, install, layout, neighbours
-from polity_cli.units.adoption import Adoption
 from polity_cli.units.definition import Definition
-from polity_cli.units.outcome import await_outcome
-from polity_cli.units.plan import Plan, Way, plan_for
-from polity_cli.units.stop_times import stop_times
+from polity_cli.units.guards import inspection, layout, neighbours
+from polity_cli.units.setup import admission, install
+from polity_cli.units.setup.outcome import await_outcome
+from polity_cli.units.setup.plan import Plan, Way, plan_for
+from polity_cli.units.setup.stop_times import stop_times
+from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.tie import Line, Tie, unit_named
 
 _VARIABLES = Location(

@@ -6,8 +6,9 @@ from polity_cli.cli.answer import Answer
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, json_option
 from polity_cli.errors import StillWorking
-from polity_cli.units import inspection, reloading
-from polity_cli.units.reloading import Reloaded, Result
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import reloading
+from polity_cli.units.setup.reloading import Reloaded, Result
 
 
 @click.command(

@@ -12,8 +12,9 @@ from polity_cli.cli.retirement import retire
 from polity_cli.cli.service_options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
-from polity_cli.units import inspection, install, layout
 from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.guards import inspection, layout
+from polity_cli.units.setup import install
 
 
 @click.command(

@@ -9,8 +9,8 @@ from polity_cli.cli.options import (
 )
 from polity_cli.cli.service_options import with_tie
 from polity_cli.run.job import Job
-from polity_cli.units import program
 from polity_cli.units.definition import Definition
+from polity_cli.units.supervisor import program
 
 
 @click.command(hidden=True)

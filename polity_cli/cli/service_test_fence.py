@@ -8,7 +8,8 @@ from polity_cli.cli import terminal
 from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Location, Options, with_location
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
-from polity_cli.units import fence_trial, inspection
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import fence_trial
 
 
 @click.command(

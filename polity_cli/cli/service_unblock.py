@@ -13,7 +13,7 @@ from polity_cli.cli.options import (
 )
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.units import unblocking
+from polity_cli.units.setup import unblocking
 
 
 @click.command(

@@ -6,7 +6,8 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options
 from polity_cli.cli.service_reload import answer_of
 from polity_cli.system import systemd
-from polity_cli.units import inspection, reloading
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import reloading
 
 
 @click.command(

@@ -7,8 +7,8 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
-from polity_cli.units import inspection, neighbours
-from polity_cli.units.bulletin import BLOCKED, UNFIT, WAS_STOPPED
+from polity_cli.units.guards import inspection, neighbours
+from polity_cli.units.supervisor.bulletin import BLOCKED, UNFIT, WAS_STOPPED
 from polity_cli.units.tie import Tie
 from polity_cli.wire.ties import Effect
 

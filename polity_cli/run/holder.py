@@ -1,7 +1,7 @@
 """The rule that keeps two holders apart, as a state machine without input or output.
 
 A *driver* passes in a quorum's answers, the results of health checks and the time. It then obeys `step`. The
-drivers are `runner.py` for a command, `units/term.py` for a unit, and `library/validity.py` for a block.
+drivers are `runner.py` for a command, `units/supervisor/` for a unit, and `library/validity.py` for a block.
 
 - An answer that names this tenure extends the *deadline* to `grace_s` after the query.
 - The role is lost at the deadline, or at once if an answer names another tenure. A loss is final.

@@ -10,7 +10,7 @@ transfer from the holder to itself, guarded by the term. None releases the earli
 | afterwards | the holder | with a lease            | it renews that lease                            |
 
 So the lock can lapse only while its holder has a deadline. `--fence manual` leaves out the last step.
-`units/custody.py` has the holder's part.
+`units/supervisor/custody.py` has the holder's part.
 """
 
 from collections.abc import Collection

@@ -1,4 +1,4 @@
-"""Takes, reads and frees work locks (`consensus/work_locks.py`). `units/term.py` has the order of the steps.
+"""Takes, reads and frees work locks (`consensus/work_locks.py`), for the supervisors of ties.
 
 A work lock has no run file and no queue. So no agent gives it back for a killed process, and no drain moves
 it.

@@ -19,8 +19,8 @@ from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck, Job
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import read, words_of
-from polity_cli.units import watchdog
 from polity_cli.units.definition import Definition
+from polity_cli.units.fences import watchdog
 
 OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")

@@ -22,8 +22,8 @@ from polity_cli.config.file import read_config
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import boottime_s
-from polity_cli.units import watchdog_devices
-from polity_cli.units.watchdog_devices import Candidate, Device, read
+from polity_cli.units.fences import watchdog_devices
+from polity_cli.units.fences.watchdog_devices import Candidate, Device, read
 
 FOLDER = "/run/polity-watchdog"
 SOCKET = f"{FOLDER}/socket"

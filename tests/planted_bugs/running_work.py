@@ -5,12 +5,12 @@ from polity_cli.maintenance import pin
 from polity_cli.run import pins
 from polity_cli.run.holder import Holder
 from polity_cli.run.work_lock import WorkLock
-from polity_cli.units import inheritance
-from polity_cli.units.adoption import Adoption
-from polity_cli.units.custody import Custody
-from polity_cli.units.inheritance import Holding
-from polity_cli.units.role_keeper import RoleKeeper
-from polity_cli.units.supervisor import Supervisor
+from polity_cli.units.supervisor import inheritance
+from polity_cli.units.supervisor.adoption import Adoption
+from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.inheritance import Holding
+from polity_cli.units.supervisor.role_keeper import RoleKeeper
+from polity_cli.units.supervisor.supervisor import Supervisor
 from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind

@@ -9,10 +9,10 @@ from pathlib import Path
 from polity_cli.devcluster import wait_for
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
-from polity_cli.units import observer
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.group import Group
-from polity_cli.units.members import Members
+from polity_cli.units.members import observer
+from polity_cli.units.members.group import Group
+from polity_cli.units.members.members import Members
 from polity_cli.units.tie import Tie
 
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.units.layout import LASTING_FOLDER
+from polity_cli.units.guards.layout import LASTING_FOLDER
 from tests.samples import floating
 from tests.samples.conftest import Sites
 from tests.samples.floating import Witness, steady_holder

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.units.layout import LASTING_FOLDER
+from polity_cli.units.guards.layout import LASTING_FOLDER
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.test_groups import ONESHOT, SLEEPS, wait_for_problem
 from tests.samples.test_service import UNITS, answer, install

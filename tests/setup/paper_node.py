@@ -18,7 +18,11 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.setup import not_carried
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import Changes, apply
-from polity_cli.units import address_conflicts, cgroup, layout, tie, watchdog
+from polity_cli.units import tie
+from polity_cli.units.fences import watchdog
+from polity_cli.units.guards import layout
+from polity_cli.units.members import cgroup
+from polity_cli.units.setup import address_conflicts
 from polity_cli.wire.report import described
 
 

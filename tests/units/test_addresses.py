@@ -10,10 +10,11 @@ import pytest
 
 from polity_cli.errors import BadInput
 from polity_cli.system import interfaces
-from polity_cli.units import address_conflicts, address_keeper
-from polity_cli.units.address_keeper import AddressKeeper, lifetime_within
-from polity_cli.units.addresses import Address, NoCard, addresses_of
 from polity_cli.units.definition import Definition
+from polity_cli.units.members import address_keeper
+from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_within
+from polity_cli.units.members.addresses import Address, NoCard, addresses_of
+from polity_cli.units.setup import address_conflicts
 from tests.samples.hosts import wait_for
 from tests.setup.test_own_address import obstacle
 from tests.support.needs import demand

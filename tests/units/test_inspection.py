@@ -5,8 +5,9 @@ from collections import defaultdict
 import pytest
 
 from polity_cli.system.unit_files import Changes
-from polity_cli.units import disks, inspection, layout, repair, unit_texts
 from polity_cli.units.definition import Definition
+from polity_cli.units.guards import inspection, layout, repair, unit_texts
+from polity_cli.units.members import disks
 from polity_cli.units.tie import Tie
 
 TIE = Tie.of("web")

@@ -12,12 +12,12 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import command_line, words_of
-from polity_cli.units.addresses import Address
-from polity_cli.units.containers import Container, ContainerWatch, Sighting
 from polity_cli.units.definition import fed_for_s, fenced_bounds
-from polity_cli.units.mounts import is_of_the_system
-from polity_cli.units.restarts import Restarts
-from polity_cli.units.stop_commands import debt_of
+from polity_cli.units.members.addresses import Address
+from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
+from polity_cli.units.members.mounts import is_of_the_system
+from polity_cli.units.members.restarts import Restarts
+from polity_cli.units.members.stop_commands import debt_of
 
 
 def command(line, ending="(null) ; status=0/0", ignores="no"):
@@ -149,6 +149,6 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
 def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):
     restarts = Restarts(str(tmp_path / "restarts"), 3)
     for unit, now_s in (("db", 0), ("db", 2), ("web", 601)):
-        monkeypatch.setattr("polity_cli.units.restarts.boottime_s", lambda now_s=now_s: now_s)
+        monkeypatch.setattr("polity_cli.units.members.restarts.boottime_s", lambda now_s=now_s: now_s)
         restarts.add(unit)
     assert (restarts.of("db"), restarts.total()) == (1, 2)

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.errors import BadInput
 from polity_cli.status.judge_ties import judge_ties
-from polity_cli.units import rivals
+from polity_cli.units.setup import rivals
 from polity_cli.wire.report import NodeReport, WorkReport
 from polity_cli.wire.ties import Disk, Effect, Findings, Flaw, ties_by_role
 

@@ -6,7 +6,9 @@ import pytest
 
 from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
-from polity_cli.units import fence_trial, watchdog, watchdog_devices, watchdog_owner
+from polity_cli.units import watchdog_owner
+from polity_cli.units.fences import watchdog, watchdog_devices
+from polity_cli.units.setup import fence_trial
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from polity_cli.consensus.tenure import VACANT, exited_claim
 from polity_cli.run import reasons, runner
 from polity_cli.run.slots.retries import has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
-from polity_cli.units import term
+from polity_cli.units.supervisor import term
 from tests.run.slots.test_runs import log
 
 

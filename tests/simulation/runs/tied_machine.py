@@ -13,12 +13,12 @@ from polity_cli.run import reasons
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import shared_future
-from polity_cli.units import replacement
 from polity_cli.units.definition import Definition
-from polity_cli.units.node import Node
-from polity_cli.units.orders import Orders, Replace
-from polity_cli.units.replacement import Package
-from polity_cli.units.supervisor import Supervisor
+from polity_cli.units.supervisor import replacement
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.orders import Orders, Replace
+from polity_cli.units.supervisor.replacement import Package
+from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.units.watchdog_owner import Owner
 from tests.simulation.runs.process import Process, current
 from tests.simulator.electorates import ROLE

@@ -1,0 +1,1 @@
+"""What lets another node start while the holder is silent."""

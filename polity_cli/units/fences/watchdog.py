@@ -1,0 +1,121 @@
+"""A tie's claim on the watchdog device of its node (`watchdog_owner.py`)."""
+
+import json
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.errors import Unfit
+from polity_cli.system import files, systemd
+from polity_cli.units.fences import watchdog_devices
+from polity_cli.units.fences.watchdog_devices import Candidate
+from polity_cli.units.watchdog_owner import FOLDER, SOCKET, Claim, claims, configured_device, read_claim
+from polity_cli.wire.ties import Effect, Flaw
+
+UNIT = "polity-watchdog.service"
+HINT = (
+    "load the driver of the machine's watchdog, or the module softdog, also in /etc/modules-load.d. A device "
+    "has one user, so RuntimeWatchdogSec= of systemd needs another device"
+)
+_OTHER_DEVICE = (
+    "give the machine another device (QEMU: i6300esb), or load the module softdog. If a trial shows that "
+    "this one works, name it as watchdog_device in polity.toml; see `polity service test-fence --help`"
+)
+_SWITCH_DEVICE = "when it suits you, drain the node, and run `polity service reload` there"
+_ANSWER_S = 1.0
+"""The owner answers from memory, and at a high priority."""
+
+
+class Watchdog:
+    """The claim of the tie with this name. The simulation replaces this class."""
+
+    def __init__(self, name: str) -> None:
+        self._path = f"{FOLDER}/{name}.claim"
+
+    @property
+    def claim(self) -> Claim | None:
+        """The claim in force, which an earlier supervisor may have left."""
+        return read_claim(self._path)
+
+    def timeout_s(self) -> int:
+        """Return the time-out of the device. Raises Unfit without a usable device."""
+        answer = _ask()
+        if answer.error:
+            raise unusable(answer.error)
+        return answer.timeout_s
+
+    def arm(self, claim: Claim) -> None:
+        """Make a claim, and wait until the device is armed. Raises Unfit, OSError."""
+        self.extend(claim)
+        answer = _ask()
+        if not answer.is_armed:
+            raise unusable(answer.error)
+
+    def extend(self, claim: Claim) -> None:
+        """Write the claim, which the owner reads before each feeding. Raises OSError."""
+        files.replace(self._path, json.dumps(claim).encode(), 0o644)
+
+    def disarm(self) -> None:
+        """Withdraw the claim, and wait for the owner's answer, because a shutdown may kill the owner next."""
+        with suppress(FileNotFoundError):
+            os.unlink(self._path)
+            _ask()
+
+
+class _Answer(NamedTuple):
+    """An owner of an earlier version names no `device`."""
+
+    is_armed: bool
+    timeout_s: int
+    error: str
+    device: str | None = None
+
+
+def _ask() -> _Answer:
+    try:
+        with socket.socket(socket.AF_UNIX) as owner:
+            owner.settimeout(_ANSWER_S)
+            owner.connect(SOCKET)
+            return _Answer(*json.loads(owner.recv(4096))[: len(_Answer._fields)])
+    except (OSError, ValueError):
+        return _Answer(False, 0, f"{UNIT} does not answer", "")
+
+
+def unusable(why: str) -> Unfit:
+    return Unfit(f"no usable watchdog device: {why}", hint=HINT)
+
+
+def check_trusted() -> None:
+    """Raise Unfit if a new tie would get a device that is known not to reset."""
+    candidates = watchdog_devices.candidates(configured_device())
+    usable = [found for found in candidates if not found.obstacle]
+    if usable and usable[0].doubt:
+        raise Unfit(_doubt_of(usable[0]), hint=_OTHER_DEVICE)
+
+
+def flaws() -> Iterator[Flaw]:
+    """Yield a flaw if the owner's device is known not to reset. The tie keeps running on it."""
+    answer = _ask()
+    usable = [found for found in watchdog_devices.listed() if not found.obstacle]
+    # An owner of an earlier version takes the first device.
+    used = usable[:1] if answer.device is None else [found for found in usable if found.path == answer.device]
+    has_better = any(not other.doubt and not other.is_active for other in usable)
+    for device in used:
+        if device.doubt and not answer.error and not _is_chosen(device):
+            yield Flaw(Effect.DOUBTFUL, _doubt_of(device), _SWITCH_DEVICE if has_better else _OTHER_DEVICE)
+
+
+def _is_chosen(device: Candidate) -> bool:
+    return configured_device() in (device.path, device.identity)
+
+
+def _doubt_of(device: Candidate) -> str:
+    return f"the watchdog {device} may be no fence: {device.doubt}"
+
+
+def renew_owner() -> None:
+    """Have systemd start the installed version of an old owner, unless its device is armed. Raises Unfit."""
+    if _ask().device is None and not claims():
+        systemd.systemctl("kill", "--", UNIT)

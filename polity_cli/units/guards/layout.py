@@ -1,0 +1,104 @@
+"""Says which files a tie needs on this machine, and how they differ from those that it has.
+
+Each drop-in exists twice. systemd reads the one in /etc from the first moment of a boot, when /usr/local may
+not be mounted. `systemctl revert` deletes that one, and so uncovers the one in /usr/local.
+"""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from glob import glob
+
+from polity_cli.errors import Unfit
+from polity_cli.system import locks, systemd
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import DROP_IN, Changes, read
+from polity_cli.units.definition import Fence, is_mount
+from polity_cli.units.guards import inspection, unit_texts
+from polity_cli.units.tie import OWNER_FILE, Line, Tie
+
+LASTING_FOLDER = "/usr/local/lib/systemd/system"
+_LOCK = "/run/polity-service.lock"
+
+
+class Busy(Unfit):
+    """Another process is changing the files."""
+
+
+@contextmanager
+def changing(timeout_s: float = 120) -> Iterator[None]:
+    """Keep other processes from changing the files of this machine's ties. Raises Unfit."""
+    try:
+        lock = locks.acquire(_LOCK, timeout_s)
+    except OSError as error:
+        raise Unfit(f"cannot lock {_LOCK}: {error.strerror}", hint="check that /run can be written") from None
+    if lock is None:
+        raise Busy(
+            "another `polity service add` or `remove` is at work on this machine",
+            hint="wait for its end, and run this command again",
+        )
+    try:
+        yield
+    finally:
+        locks.release(lock)
+
+
+def wanted_files(
+    tie: Tie, command: Sequence[str], states: Mapping[str, State] | None = None
+) -> dict[str, str]:
+    """Return the text of each file by its path, for a supervisor with this command. Raises Unfit.
+
+    `states` saves a call of `inspection.look`.
+    """
+    definition = Line.of(command).definition(default_role=tie.stem)
+    states = states or inspection.look(definition.units)
+    drop_ins = {}
+    for unit, state in states.items():
+        own_name = f"{unit}.d/{DROP_IN}"
+        drop_ins[own_name] = unit_texts.member(tie, definition, unit, state)
+        for companion in inspection.companions_of(state):
+            drop_ins[f"{companion}.d/{DROP_IN}"] = unit_texts.guard(tie, definition, unit)
+        if is_mount(unit) and state["SourcePath"] == inspection.FSTAB:
+            text = unit_texts.any_disk_check(tie, state["FragmentPath"], f"{systemd.FOLDER}/{own_name}")
+            drop_ins[f"systemd-fsck@.service.d/zz-polity-{unit}.conf"] = text
+
+    texts = {tie.supervisor_file: unit_texts.supervisor(tie, command, states.values())}
+    if definition.fence == Fence.WATCHDOG:
+        texts[OWNER_FILE] = unit_texts.owner()
+    for folder in _drop_in_folders():
+        texts |= {f"{folder}/{name}": text for name, text in drop_ins.items()}
+    return {path: unit_texts.HEAD + text for path, text in texts.items()}
+
+
+def _drop_in_folders() -> list[str]:
+    if _is_read_only("/usr/local") or systemd.unit_folder(LASTING_FOLDER) != LASTING_FOLDER:
+        return [systemd.FOLDER]
+    return [systemd.FOLDER, LASTING_FOLDER]
+
+
+def _is_read_only(path: str) -> bool:
+    try:
+        return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+    except OSError:
+        return True
+
+
+def plan(tie: Tie, wanted: Mapping[str, str]) -> Changes:
+    """Compare this machine's files of the tie with the `wanted` ones."""
+    written = {path: text for path, text in wanted.items() if read(path) != text}
+    deleted = [path for path in _present_files(tie) if path not in wanted]
+    if wanted:  # a copy in /usr/local that cannot be deleted is hidden by the one in /etc
+        deleted = [path for path in deleted if not _is_read_only(path)]
+    return Changes(written, deleted)
+
+
+def _present_files(tie: Tie) -> list[str]:
+    paths = []
+    for folder in (LASTING_FOLDER, systemd.FOLDER):
+        drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
+        paths += [path for path in drop_ins if tie.permit in read(path)]
+    paths.append(tie.supervisor_file)
+    others = [other for other in Tie.all() if other != tie]
+    if all(other.definition().fence != Fence.WATCHDOG for other in others):
+        paths.append(OWNER_FILE)
+    return [path for path in paths if os.path.exists(path)]

@@ -1,0 +1,137 @@
+"""Reads systemd's graph in both directions, and names the units that do not move with a tie."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State
+from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.members import disks
+from polity_cli.units.members.containers import Container
+from polity_cli.units.members.mounts import Mount, is_of_the_system
+from polity_cli.units.members.states import is_task
+
+_NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
+_NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
+_PROPERTIES = ("Type", "RemainAfterExit", "Where", "LoadState", *_NEEDS, *_NEEDED_BY)
+
+
+class Advice(NamedTuple):
+    problem: str
+    hint: str
+
+
+class _Neighbour(NamedTuple):
+    """A unit that is related to `member`, directly or through other units."""
+
+    name: str
+    state: State
+    member: str
+
+
+def advice_on_what_stays(
+    definition: Definition, states: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
+
+    `states` are those of the tie's units. The supervisor's `options` go into the suggested lines.
+    """
+    moving = systemd.closure(definition.units, ["BoundBy"], _PROPERTIES)
+    yield from _needed_units(definition, moving, options)
+    yield from _dependent_units(definition, moving, options)
+    yield from _layers(definition, states)
+    for state in states.values():
+        container = Container.of(state)
+        if container and (revival := container.revival(state)):
+            yield Advice(*revival)
+
+
+def _needed_units(
+    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    for name, state, member in _reached(moving, _NEEDS):
+        units = [name, *definition.units]
+        if is_mount(name):
+            yield Advice(
+                f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
+                "disk, this can destroy it",
+                f"for a shared disk, run {_add_line(units, _with_fence(definition, options))}",
+            )
+        elif state["Type"] == "oneshot" and not is_task(state) and not name.startswith("systemd-"):
+            yield Advice(
+                f"{member} needs {name}, whose work stays when the role moves",
+                f"if that work belongs on one node, run {_add_line(units, options)}",
+            )
+
+
+def _dependent_units(
+    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    started = set(definition.units)
+    for state in moving.values():
+        started.update(_related(state, _NEEDS))
+    only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
+    for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
+        if is_task(state) and name not in moving:
+            yield Advice(
+                f"{name} needs {member}, but also runs on a standby",
+                f"give it BindsTo= and After= on {member}",
+            )
+        elif not is_task(state) and name.endswith((".service", ".mount")):
+            yield Advice(
+                f"{name} needs {member} and stops with it, but does not start on the next holder",
+                f"to move it too, run {_add_line([*definition.units, name], options)}",
+            )
+
+
+def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
+    """Yield the layers below the mounts that no member's stop command seems to close."""
+    stop_commands = " ".join(
+        states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
+    )
+    for unit in definition.mounts:
+        for layer in disks.layers_below(Mount.of(unit).device):
+            if not re.search(layer.kind.programs, stop_commands):
+                yield Advice(
+                    f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
+                    "role moves",
+                    f"if the nodes share it, name {layer.kind.sample}@{layer.name} before the mount. See "
+                    '"LVM and LUKS" in docs/services.md',
+                )
+
+
+def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:
+    if definition.fence == Fence.WATCHDOG:
+        return options
+    others = [option for option in options if not option.startswith("--fence=")]
+    return [*others, "--fence=manual"]
+
+
+def _add_line(units: Sequence[str], options: Sequence[str]) -> str:
+    shown = [option for option in options if option != "--max=1"]
+    return f"`{shlex.join(['polity', 'service', 'add', *units, *shown])}`"
+
+
+def _related(state: State, relations: Sequence[str]) -> list[str]:
+    return [name for relation in relations for name in systemd.names_in(state[relation])]
+
+
+def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_Neighbour]:
+    """Yield each service and mount that chains of these relations lead to."""
+    seen = set(members)
+    pending = list(members.items())
+    while pending:
+        member, state = pending.pop(0)
+        new = sorted({name for name in _related(state, relations) if _is_searched(name)} - seen)
+        seen.update(new)
+        for name, found in zip(new, systemd.show(new, _PROPERTIES), strict=True):
+            if found["LoadState"] == "loaded" and not is_of_the_system(found["Where"]):
+                pending.append((member, found))
+                yield _Neighbour(name, found, member)
+
+
+def _is_searched(unit: str) -> bool:
+    """Return False for targets and supervisors, behind which lies the whole system."""
+    return unit.endswith((".service", ".mount")) and not unit.startswith("polity-service@")

@@ -1,0 +1,100 @@
+"""Brings the files of a tie back to what `polity service add` would write now, under running members."""
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd, unit_files
+from polity_cli.system.log import logger
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import Changes, read
+from polity_cli.units.guards import inspection, layout, unit_texts
+from polity_cli.units.tie import OWNER_FILE, Line, Tie
+from polity_cli.wire.ties import Effect, Flaw
+
+
+class Repair:
+    """Make this when the supervisor starts, so that it knows the line and the code that run."""
+
+    def __init__(self, tie: Tie) -> None:
+        self.flaws: list[Flaw] = []
+        """Why the latest attempt has failed."""
+        self._tie = tie
+        self._command = tie.command()
+        self._installed_at = _installed_at()
+        self._reloaded_for: list[str] = []
+        """Unguarded units that a reload has not helped. Each reload causes another inspection."""
+
+    def is_due(self, states: Mapping[str, State]) -> bool:
+        """Return whether a file is wrong, or systemd may not have read one. Raises Unfit."""
+        unguarded = inspection.unguarded(self._tie, states)
+        if not unguarded:
+            self._reloaded_for = []
+        return bool(self.flaws or unguarded != self._reloaded_for or self.changes(states).paths)
+
+    def attempt(self) -> bool:
+        """Repair the files, and reload systemd. Returns False if another process is changing ties."""
+        self.flaws = []
+        try:
+            with layout.changing(timeout_s=0):
+                self._repair()
+        except layout.Busy:
+            return False
+        except Unfit as error:
+            hint = "polity tries again by itself once that is corrected"
+            self.flaws = [Flaw(Effect.DOUBTFUL, f"polity cannot repair its files: {error}", hint)]
+        return True
+
+    def _repair(self) -> None:
+        states = inspection.look(Line.of(self._command).units)
+        changes = self.changes(states)
+        unguarded = inspection.unguarded(self._tie, states)
+        try:
+            unit_files.apply(changes)
+        finally:  # after a failure too, the files that were written should be in force
+            left = self.changes(states).paths
+            repaired = [path for path in changes.paths if path not in left]
+            if repaired:
+                logger.info("brought up to date: %s", ", ".join(repaired))
+            if repaired or unguarded != self._reloaded_for:
+                systemd.systemctl("daemon-reload")
+                self._reloaded_for = unguarded
+
+    def changes(self, states: Mapping[str, State]) -> Changes:
+        """Return the changes that this supervisor may make. Raises Unfit."""
+        # With another line the tie was changed or removed, and these files are no longer wanted.
+        if not Line.of(self._command).value("lease") or self._tie.command() != self._command:
+            return Changes({}, [])
+        planned = layout.plan(self._tie, layout.wanted_files(self._tie, self._command, states))
+        if self._knows_best(states):
+            own = {path: text for path, text in planned.written.items() if not self._is_foreign(path, text)}
+            return Changes(own, [path for path in planned.deleted if path != OWNER_FILE])
+        missing = {path: text for path, text in planned.written.items() if not read(path)}
+        return Changes(missing, [])
+
+    def _knows_best(self, states: Mapping[str, State]) -> bool:
+        """Return whether the wanted text of a file is better than any other."""
+        if _installed_at() != self._installed_at:  # newer code may have written the file
+            return False
+        # A masked or missing unit does not show its type, its sockets or its disk.
+        return all(state["LoadState"] != "masked" and state["FragmentPath"] for state in states.values())
+
+    def _is_foreign(self, path: str, wanted: str) -> bool:
+        """Return whether another supervisor wants the file as it is. The two would repair it for ever."""
+        text = read(path)
+        others = [tie for tie in Tie.all() if tie != self._tie]
+        if path == OWNER_FILE:
+            return bool(text) and _start_commands(text) != _start_commands(wanted)
+        return any(tie.condition in text for tie in others)
+
+
+def _start_commands(unit_text: str) -> list[str]:
+    return [line for line in unit_text.splitlines() if line.startswith("ExecStart=")]
+
+
+def _installed_at() -> int | None:
+    """Return a time that changes with each upgrade of polity."""
+    with suppress(OSError):
+        return os.stat(unit_texts.__file__).st_ctime_ns
+    return None

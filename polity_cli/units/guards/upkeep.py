@@ -1,0 +1,88 @@
+"""Repeats the inspection of a tie in its supervisor, and repairs the tie's own files.
+
+This has its own thread, because systemd and the disks may hang. It never stops a member.
+"""
+
+from collections.abc import Callable
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd_signals
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop, Wakeup
+from polity_cli.system.threads import start_thread
+from polity_cli.units.definition import Definition
+from polity_cli.units.guards import inspection
+from polity_cli.units.guards.repair import Repair
+from polity_cli.units.members import disks
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Disk, Effect, Findings, Flaw
+
+_AT_REST_S = 120.0
+"""Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
+_WITH_FLAW_S = 15.0
+"""Not each correction comes with a reload."""
+_PAUSE_S = 1.0
+"""The least time between two inspections. An upgrade of packages reloads systemd many times."""
+
+
+class Upkeep:
+    """Keeps the latest findings about a tie. The simulation replaces this class."""
+
+    def __init__(self, tie: Tie, definition: Definition) -> None:
+        self._tie = tie
+        self._definition = definition
+        self._repair = Repair(tie)
+        self._findings = Findings()
+        self._wakeup = Wakeup()
+
+    def begin(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
+        """Start the thread, which calls `on_findings` with each change until `ending` is set."""
+        start_thread("polity upkeep", self._run, on_findings, ending)
+
+    def check_fit(self) -> None:
+        """Raise Unfit if the latest inspection has found that the members cannot start. Never waits."""
+        for flaw in self._findings.flaws:
+            if flaw.effect == Effect.UNFIT:
+                raise Unfit(flaw.text, hint=flaw.hint)
+
+    def _run(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
+        systemd_signals.on_reload(self._wakeup.wake)
+        with ending.waking(self._wakeup.wake):
+            while not ending.is_set():
+                findings = Findings(self._find_flaws(), self._find_disks())
+                logger.debug("the inspection of %s has found %s", self._tie.stem, findings)
+                if findings != self._findings and not ending.is_set():
+                    self._log_new_flaws(findings)
+                    self._findings = findings
+                    on_findings(findings)
+                if not ending.wait(_PAUSE_S):
+                    self._wakeup.sleep(_WITH_FLAW_S if findings.flaws else _AT_REST_S)
+
+    def _find_flaws(self) -> tuple[Flaw, ...]:
+        try:
+            states = inspection.look(self._definition.units)
+            if self._repair.is_due(states):
+                if not self._repair.attempt():  # files that `add` is changing are no flaw
+                    self._wakeup.wake()
+                    return self._findings.flaws
+                states = inspection.look(self._definition.units)
+            return (*inspection.inspect(self._tie, self._definition, states), *self._repair.flaws)
+        except (Unfit, OSError, ValueError) as error:
+            # Silence is not "well", so what was found stays.
+            failure = Flaw(
+                Effect.DOUBTFUL, "polity cannot inspect the members", "see the supervisor's journal"
+            )
+            if failure in self._findings.flaws:
+                return self._findings.flaws
+            logger.warning("the inspection has failed: %s", error)
+            return (*self._findings.flaws, failure)
+
+    def _find_disks(self) -> tuple[Disk, ...]:
+        """Describe the disks. One that has become unreadable, as on LVM after a move, keeps its UUID."""
+        earlier = {disk._replace(uuid=""): disk for disk in self._findings.disks}
+        return tuple(earlier.get(disk, disk) for disk in map(disks.disk_of, self._definition.mounts))
+
+    def _log_new_flaws(self, findings: Findings) -> None:
+        for flaw in findings.flaws:
+            if flaw not in self._findings.flaws:
+                logger.warning("%s; %s", flaw.text, flaw.hint)

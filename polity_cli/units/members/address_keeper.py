@@ -1,0 +1,242 @@
+"""Keeps the floating addresses of a tie on their cards, in a thread of its own.
+
+The supervisor's thread only says until when the work lock covers them. However late this thread is:
+
+- It computes each lifetime from that moment, just before it tells the kernel.
+- It reads the order, and changes addresses, only under the lock that a removal takes too.
+"""
+
+import socket
+import threading
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import closing, suppress
+from functools import partial
+from math import floor, inf
+from typing import NamedTuple
+
+from polity_cli.system import interfaces
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.ethernet import Announcer
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread, shared_future
+from polity_cli.system.waker import Waker
+from polity_cli.units.members.addresses import Address, Cards, NoCard, remove_all
+
+RESTART_S = 15.0
+"""How long a restart of the network may take: a card negotiates its link, and then asks for a DHCP lease."""
+_SETTLE_S = 0.1
+"""Changes come in bursts, and `ip address flush` fails if an address keeps coming back."""
+_ROUNDING_S = 0.5
+"""The kernel counts whole seconds. Even with a lease of 2 s, the next holder waits 0.6 s beyond the cover."""
+
+
+class _Order(NamedTuple):
+    until_s: float
+    may_add: bool
+
+
+class _Trouble(NamedTuple):
+    """Why an address is not on its card, and from when on that ends the term."""
+
+    error: NoCard | OSError
+    counts_at_s: float
+
+
+def lifetime_within(cover_s: float) -> int:
+    """Return the lifetime for an address that the lock covers this long; 0 if it must not be set."""
+    return max(1, floor(cover_s)) if cover_s >= _ROUNDING_S else 0
+
+
+class AddressKeeper:
+    """Touches nothing before the first order. `keep`, `drop` and `is_kept` neither wait nor grow."""
+
+    def __init__(self, addresses: Sequence[Address]) -> None:
+        self._addresses = addresses
+        self._order: _Order | None = None
+        self._obeyed: _Order | None = None
+        self._must_remove = False
+        self._changing = threading.Lock()
+        self._all_set: Future[None] = shared_future()
+        self._trouble: _Trouble | None = None
+        self._card_names: dict[Address, str] = {}
+        self._switched_off_s: dict[str, float] = {}
+        self._announcer = Announcer()
+        self._waker: Waker | None = None
+        self._thread: Future[None] | None = None
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether each address that is here has the lifetime of the latest `keep`."""
+        return self._order in (None, self._obeyed)
+
+    def keep(self, lifetime_s: float, *, may_add: bool) -> None:
+        """Have the addresses last this long from now, also if that is shorter than before.
+
+        Raises NoCard or OSError while an address cannot be set. The order stands all the same.
+        """
+        if not self._addresses:
+            return
+        self._order = _Order(boottime_s() + lifetime_s, may_add)
+        trouble = self._trouble
+        self._wake()
+        if trouble is not None and boottime_s() >= trouble.counts_at_s:
+            raise trouble.error.with_traceback(None)
+
+    def drop(self) -> None:
+        """Have the thread remove the addresses."""
+        if self._addresses:
+            self._order = None
+            self._must_remove = True
+            with suppress(OSError):  # the stop calls `remove` too
+                self._wake()
+
+    def remove(self) -> None:
+        """Remove the addresses now. Only `presence` tells whether that has worked."""
+        self._order = None
+        with self._changing:
+            self._remove()
+
+    def leave(self) -> None:
+        """Make the addresses that are here permanent, and stop renewing them. Raises OSError."""
+        self._order = None
+        with self._changing:
+            cards = Cards(self._addresses)
+            for address in self._addresses:
+                for entry in cards.entries_of(address)[:1]:
+                    cards.set(address, entry.card, interfaces.FOR_EVER)
+
+    def wait_until_set(self, stop: Stop) -> None:
+        """Sleep until all addresses have been set since their last removal, or until `stop` is set."""
+        if self._addresses:
+            stop.wait(until=self._all_set)
+
+    def check_cards(self) -> None:
+        """Raise NoCard unless each address has a card with a link. Raises OSError."""
+        cards = Cards(self._addresses)
+        for address in self._addresses:
+            cards.card_for(address)
+
+    def presence(self) -> str:
+        """Name an address that is here; "" if none is. Raises OSError."""
+        cards = Cards(self._addresses)
+        for address in self._addresses:
+            if cards.entries_of(address):
+                return f"the address {address} is still set"
+        return ""
+
+    def _wake(self) -> None:
+        """Wake or start the thread. Raises what has ended an earlier thread."""
+        if self._waker is None:
+            self._waker = Waker()
+        earlier = self._thread
+        if earlier is not None and not earlier.done():
+            self._waker.wake()
+            return
+        self._thread = run_in_thread("polity addresses", partial(self._run, self._waker))
+        if earlier is not None:
+            earlier.result()
+
+    # The thread
+
+    def _run(self, waker: Waker) -> None:
+        while True:
+            with closing(interfaces.Changes()) as changes:
+                while self._order is not None or self._must_remove:
+                    with self._changing:
+                        due_s = self._obey()
+                    self._sleep(waker, changes, due_s)
+            waker.sleep_until(inf)
+
+    def _sleep(self, waker: Waker, changes: interfaces.Changes, due_s: float) -> None:
+        """Sleep until `due_s`, a new order, or a change of the network."""
+        while self.is_kept and self._order is not None and not self._must_remove and boottime_s() < due_s:
+            waker.sleep_until(due_s, changes.fileno())
+            if changes.read():
+                due_s = min(due_s, boottime_s() + _SETTLE_S)
+        changes.read()
+        for name in changes.switched_off.intersection(self._card_names.values()):
+            self._switched_off_s[name] = boottime_s()
+        changes.switched_off.clear()
+
+    def _remove(self) -> None:
+        self._must_remove = False
+        remove_all(self._addresses)
+        self._trouble = None
+        if self._all_set.done():
+            self._all_set = shared_future()
+
+    def _obey(self) -> float:
+        """Carry out the latest order. Returns when to repeat that."""
+        if self._must_remove:
+            self._remove()
+        order = self._order
+        if order is None:
+            return inf
+        cards = Cards(self._addresses)
+        troubles = []
+        first_end_s = inf
+        for address in self._addresses:
+            lifetime_s = self._lifetime_s()
+            if not lifetime_s:
+                self._obeyed = order
+                return inf
+            first_end_s = min(first_end_s, boottime_s() + lifetime_s)
+            if not order.may_add:
+                _renew(cards, address, lifetime_s)
+            elif trouble := self._set(cards, address, lifetime_s):
+                troubles.append(trouble)
+        if order.may_add:
+            self._note(troubles)
+        self._obeyed = order
+        # A lifetime was rounded down, so the rest of the cover needs one more renewal.
+        return first_end_s - _ROUNDING_S if first_end_s < order.until_s else inf
+
+    def _lifetime_s(self) -> int:
+        order = self._order
+        return 0 if order is None else lifetime_within(order.until_s - boottime_s())
+
+    def _set(self, cards: Cards, address: Address, lifetime_s: int) -> _Trouble | None:
+        try:
+            card = cards.card_for(address)
+            self._card_names[address] = socket.if_indextoname(card)
+            cards.set(address, card, lifetime_s)
+        except (NoCard, OSError) as error:
+            _renew(cards, address, lifetime_s)
+            return _Trouble(error, boottime_s() + self._patience_s(address))
+        with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
+            self._announcer.announce(address.ip, card)
+        return None
+
+    def _patience_s(self, address: Address) -> float:
+        """Return how long to wait for a card. A restart of the network is worth that, a pulled cable not."""
+        if not self._all_set.done():
+            return 0.0
+        name = self._card_names[address]
+        is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
+        return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
+
+    def _note(self, troubles: list[_Trouble]) -> None:
+        earlier = self._trouble
+        if not troubles:
+            self._trouble = None
+            if not self._all_set.done():
+                self._all_set.set_result(None)
+            if earlier is not None:
+                logger.info("the network is back, and all addresses are set")
+            return
+        worst = min(troubles, key=lambda trouble: trouble.counts_at_s)
+        if earlier is None:
+            logger.warning("%s", worst.error)
+            logger.debug("waiting %.0f s for the network", max(0, worst.counts_at_s - boottime_s()))
+            self._trouble = worst
+        else:
+            self._trouble = _Trouble(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
+
+
+def _renew(cards: Cards, address: Address, lifetime_s: int) -> None:
+    """Give an address this lifetime wherever it is, and add it nowhere."""
+    for entry in cards.entries_of(address):
+        with suppress(OSError):  # its card has gone
+            interfaces.assign(entry.address, entry.card, lifetime_s)

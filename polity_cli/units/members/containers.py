@@ -1,0 +1,169 @@
+"""Finds the container that a unit starts. A container may live outside of the unit's control group."""
+
+import os
+import re
+import shlex
+from contextlib import suppress
+from enum import Enum, auto
+from typing import NamedTuple
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State
+from polity_cli.units.members.states import is_up
+
+_NAME = r"\w[\w.-]*(?= |$)"
+_RUN_NEW = rf"run (?:.*? )??--name[= ](?P<new>{_NAME})"
+_START_EXISTING = rf"start (?:-\S+ )*(?P<existing>{_NAME})(?: -\S+)*$"
+_START = re.compile(
+    rf"(?P<engine>(?:/\S*/)?(?:docker|podman)) (?:container )?(?:{_RUN_NEW}|{_START_EXISTING})"
+)
+_ENGINE = re.compile(r"\b(docker|podman)\b")
+_OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
+_OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
+_DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
+"""Options with at most one value each, and then -d. A later -d belongs to the container's command."""
+_ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
+_REVIVING = "always|unless-stopped|on-failure"
+_DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
+_ENDING = ("stopping", "removing")
+"""Podman stays in these states for good if systemd ends the process that cleans up after a container."""
+
+
+def uses_engine(state: State) -> bool:
+    return bool(_ENGINE.search(state["ExecStart"]))
+
+
+class Container(NamedTuple):
+    engine: str
+    name: str
+
+    @staticmethod
+    def of(state: State) -> "Container | None":
+        """Return the unit's container, if it starts just one, by a plain name, and with root's engine."""
+        commands = systemd.commands_in(state["ExecStart"])
+        lines = [command.line for command in commands if _ENGINE.search(command.line)]
+        found = _START.search(lines[0]) if len(lines) == 1 else None
+        if found is None or _START.search(lines[0], found.end()):
+            return None
+        is_rootless = found["engine"].endswith("podman") and state["User"] not in ("", "root")
+        is_elsewhere = _OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
+        if is_rootless or is_elsewhere:
+            return None
+        return Container(found["engine"], found["new"] or found["existing"])
+
+    def is_all_that_ends(self, line: str) -> bool:
+        """Return whether a command does nothing but end this container."""
+        ends = rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
+        return bool(re.fullmatch(ends, line))
+
+    def presence(self) -> str:
+        """Return the container's status in words; "" if it does not run. Raises Unfit if that is unknown."""
+        status = self._inspect("State.Status")
+        if status in _ENDING and self._has_no_process():
+            return ""
+        return "" if status is None or status in _DOWN else f"the container {self.name} is {status}"
+
+    def pid(self) -> int:
+        """Return the container's first process, or 0 if the engine names none."""
+        with suppress(Unfit, ValueError):
+            return int(self._inspect("State.Pid") or 0)
+        return 0
+
+    def _has_no_process(self) -> bool:
+        pid = self._inspect("State.Pid")
+        return pid is None or (pid.isdecimal() and not os.path.exists(f"/proc/{pid}"))
+
+    def end(self, *, kills: bool) -> None:
+        """Ask the engine to stop or to kill the container. Raises Unfit."""
+        systemd.run(self.engine, "kill" if kills else "stop", self.name)
+
+    def revival(self, state: State) -> tuple[str, str] | None:
+        """Return the problem and a hint, if the engine would start the container by itself."""
+        problem = f"the container {self.name} has a restart policy, so its engine may start it on a standby"
+        if re.search(f"--restart[= ]({_REVIVING})", state["ExecStart"]):
+            return problem, f"remove --restart from {state['Id']}"
+        with suppress(Unfit):
+            if re.fullmatch(_REVIVING, self._inspect("HostConfig.RestartPolicy.Name") or ""):
+                update = shlex.join([self.engine, "update", "--restart=no", self.name])
+                return problem, f"run `{update}`, or create the container again without --restart"
+        return None
+
+    def _inspect(self, field: str) -> str | None:
+        try:
+            return systemd.run(
+                self.engine, "container", "inspect", f"--format={{{{.{field}}}}}", self.name
+            ).strip()
+        except Unfit as error:
+            if re.search("no such (container|object)", str(error), re.IGNORECASE):
+                return None
+            raise Unfit(f"{self.engine} does not tell whether {self.name} runs") from error
+
+
+class Sighting(Enum):
+    NONE = auto()
+    """The unit has no container that could end without it."""
+    RUNS = auto()
+    ENDED = auto()
+    UNKNOWN = auto()
+
+
+class ContainerWatch:
+    """Watches containers that a unit has started and left, so that systemd does not see their end."""
+
+    def __init__(self) -> None:
+        self._processes: dict[Container, tuple[int, str]] = {}
+        """The id and the start time of each first process. While that lives, the engine is not asked."""
+        self._tasks: set[Container] = set()
+        """Those that their unit has run to their end."""
+
+    def sight(self, state: State) -> Sighting:
+        """Return what has become of the container of this unit."""
+        container = Container.of(state)
+        has_left_it = is_up(state) and state["SubState"] == "exited"
+        if container is None or container in self._tasks or not has_left_it:
+            return Sighting.NONE
+        pid, started = self._processes.get(container, (0, ""))
+        if started and _start_time(pid) == started:
+            return Sighting.RUNS
+        try:
+            if not container.presence():
+                return self._judge_absence(container, state)
+        except Unfit:
+            return Sighting.UNKNOWN
+        pid = container.pid()
+        self._processes[container] = (pid, _start_time(pid))
+        return Sighting.RUNS
+
+    def _judge_absence(self, container: Container, state: State) -> Sighting:
+        if not _is_unchanged(state):
+            return Sighting.UNKNOWN
+        was_seen_running = container in self._processes
+        if was_seen_running or _detaches(state):
+            return Sighting.ENDED
+        self._tasks.add(container)
+        return Sighting.NONE
+
+
+def _detaches(state: State) -> bool:
+    """Return whether the unit's command plainly leaves its container running."""
+    for command in systemd.commands_in(state["ExecStart"]):
+        if found := _START.search(command.line):
+            words = command.line[found.start() :]
+            is_run = found["new"] is not None
+            return bool(_DETACHES.search(words)) if is_run else not _ATTACHES.search(words)
+    return False
+
+
+def _is_unchanged(state: State) -> bool:
+    """Return whether nobody has stopped or restarted the unit while the engine was asked. Raises Unfit."""
+    (now,) = systemd.show([state["Id"]], ("ActiveState", "Job", "InvocationID"))
+    return is_up(now) and now["InvocationID"] == state["InvocationID"]
+
+
+def _start_time(pid: int) -> str:
+    """Return when a process has started, see proc(5); "" if it has ended."""
+    with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", errors="replace") as file:
+        fields = file.read().rpartition(")")[2].split()
+        return "" if fields[0] == "Z" else fields[19]
+    return ""

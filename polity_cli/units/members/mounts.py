@@ -1,0 +1,164 @@
+"""Checks that a file system is unmounted, and unmounts it: in every namespace, and never lazily."""
+
+import errno
+import os
+import re
+import stat
+from contextlib import suppress
+
+from polity_cli.errors import Unfit
+from polity_cli.system import processes, systemd
+from polity_cli.system.log import logger
+from polity_cli.units.members import cgroup, disks, mount_table
+from polity_cli.units.members.mount_table import Entry, Namespace, is_within
+
+_SYSTEM = re.compile(r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?")
+_NO_DEVICE = (errno.ENOENT, errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM)
+_REFUSED_BY_DRBD = (errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA, errno.EAGAIN)
+"""See `drbd_open`. Linux answers EBUSY for a mounted device before it asks the driver."""
+
+
+class Mount:
+    """`device` is empty unless the mount has a block device to itself.
+
+    `source` is any other origin, such as an image, an export of NFS or a dataset of ZFS.
+    """
+
+    def __init__(self, point: str, device: str = "", source: str = "") -> None:
+        self.point = point
+        self.device = device
+        self.source = source
+        self._seen: frozenset[Entry] = frozenset()
+        """What was mounted at `point`, and may have copies left."""
+
+    @staticmethod
+    def of(unit: str) -> "Mount":
+        """Read the unit's files: for an active bind mount, systemd shows the disk below it. Raises Unfit."""
+        settings = dict(systemd.settings(unit, "Mount"))
+        point = systemd.show([unit], ["Where"])[0]["Where"]
+        what = disks.path_of(settings.get("What", ""))
+        if not what.startswith("/dev/"):
+            is_bind = not {"bind", "rbind"}.isdisjoint(settings.get("Options", "").split(","))
+            return Mount(point) if is_bind else Mount(point, source=what)
+        mount = Mount(point, device=what)
+        is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # as a subvolume may be
+        return Mount(point) if is_on_system_disk else mount
+
+    def points_of_device(self) -> list[str]:
+        numbers = _numbers_of([self.device])
+        return [entry.point for entry in mount_table.own_entries() if _is_on(entry, numbers)]
+
+    def shares_device_with(self, other: "Mount") -> bool:
+        if self.source.startswith("/"):
+            return self.source == other.source
+        return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
+
+    def note_presence(self) -> bool:
+        """Note what is mounted now, to know its copies later. Returns whether anything is. Raises OSError."""
+        entries = [entry for entry in mount_table.own_entries() if entry.point == self.point]
+        if not entries:
+            return False
+        self._seen = frozenset(entries)
+        if self.source.startswith("/"):  # the kernel has resolved the links in the path of an image
+            self.source = mount_table.images().get(entries[-1].source, self.source)
+        return True
+
+    def presence(self, *, is_thorough: bool = True) -> str:
+        """Return what shows that the file system is in use here; "" if nothing does. Raises OSError.
+
+        Only a thorough check reads the mount tables of all processes.
+        """
+        if self.note_presence():
+            return f"{self.point} is still mounted"
+        for device in self._devices():
+            if _is_busy(device):
+                return f"{os.path.realpath(device)} of {self.point} is still in use"
+        if not self.device and (is_thorough or self._seen):
+            for namespace in mount_table.namespaces():
+                if self._copies_in(namespace):
+                    return f"{self.point} is still mounted in the namespace of process {namespace.pids[0]}"
+        self._seen = frozenset()  # the kernel gives these numbers to other file systems now
+        return ""
+
+    def evict(self, signal_number: int | None) -> None:
+        """Send this signal, if any, to the users of the file system, and try to unmount all its copies."""
+        for namespace in mount_table.namespaces():
+            points = self._copies_in(namespace)
+            if points and signal_number is not None:
+                users = [pid for pid in namespace.pids if _may_evict(pid, points)]
+                logger.debug("sending signal %d to the users of %s: %s", signal_number, self.point, users)
+                processes.signal_all(users, signal_number)
+            for point in reversed(points):
+                _try_to_unmount(point, namespace)
+
+    def _devices(self) -> list[str]:
+        if self.source.startswith("/"):
+            return [device for device, image in mount_table.images().items() if image == self.source]
+        return [self.device] if self.device else []
+
+    def _copies_in(self, namespace: Namespace) -> list[str]:
+        """Return the points at which a namespace has this file system."""
+        numbers = _numbers_of(self._devices())
+        return [
+            entry.point
+            for entry in namespace.entries
+            if entry in self._seen or _is_on(entry, numbers) or self._has_same_source(entry)
+        ]
+
+    def _has_same_source(self, entry: Entry) -> bool:
+        if not entry.comes_from(self.source):
+            return False
+        return entry.point == self.point or not self._is_source_shared()
+
+    def _is_source_shared(self) -> bool:
+        """Return whether the machine also mounts the source for other work, which must be left alone."""
+        elsewhere = [entry for entry in mount_table.own_entries() if not is_within(entry.point, self.point)]
+        return any(entry.comes_from(self.source) for entry in elsewhere)
+
+
+def is_of_the_system(point: str) -> bool:
+    return bool(_SYSTEM.fullmatch(point))
+
+
+def _is_busy(device: str) -> bool:
+    """Return whether a block device is mounted in any namespace, also after a lazy unmount."""
+    try:
+        os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            return True
+        if error.errno not in (*_NO_DEVICE, *_REFUSED_BY_DRBD):
+            raise
+    return False
+
+
+def _is_on(entry: Entry, numbers: set[str]) -> bool:
+    """Return whether a mount is on one of these devices. btrfs has its own numbers, so sources count too."""
+    return entry.number in numbers or not numbers.isdisjoint(_numbers_of([entry.source]))
+
+
+def _numbers_of(paths: list[str]) -> set[str]:
+    """Return major:minor for those of the paths that are block devices."""
+    numbers = set()
+    for path in paths:
+        if not path.startswith("/dev/"):
+            continue
+        with suppress(OSError):
+            found = os.stat(path)
+            if stat.S_ISBLK(found.st_mode):
+                numbers.add(f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}")
+    return numbers
+
+
+def _may_evict(pid: int, points: list[str]) -> bool:
+    if pid in (1, os.getpid()):
+        return False
+    is_user = any(is_within(path, point) for path in mount_table.paths_in_use(pid) for point in points)
+    return is_user and not cgroup.is_stop_command(pid)
+
+
+def _try_to_unmount(point: str, namespace: Namespace) -> None:
+    try:
+        systemd.run("umount", "--no-canonicalize", "--recursive", f"--namespace={namespace.pids[0]}", point)
+    except Unfit as error:
+        logger.debug("%s", error)

@@ -1,0 +1,80 @@
+"""Knows the states of a tie's units, and runs `systemctl` only when they may have changed."""
+
+import threading
+from math import inf
+from time import monotonic
+
+from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import State
+from polity_cli.system.systemd_signals import Kind, Listener, Signal
+from polity_cli.units.members.members import Members
+
+_SHORTEST_PAUSE_S = 0.02
+_LONGEST_PAUSE_S = 2.0
+"""systemd does not announce all: an address, a container, or the use of a disk in another namespace."""
+_BACKSTOP_S = 120.0
+"""The age at which states are read again, in case a signal was lost."""
+
+
+class Observer:
+    """Callers alternate between `look` and `wait`. Without systemd's signals, each look asks systemd."""
+
+    def __init__(self, members: Members, listener: Listener) -> None:
+        self._members = members
+        self._listener = listener
+        self._looking = threading.Lock()
+        self._states: dict[str, State] = {}
+        self._valid_until_s = -inf
+        self._changed_s = monotonic()
+        self._woken = Stop()
+        self._heard: dict[tuple[str, Kind], bytes] = {}
+        listener.subscribe(self._on_systemd_signal)
+
+    def look(self) -> dict[str, State]:
+        """Return the state of each unit. Raises Unfit."""
+        with self._looking:
+            is_valid = self._listener.is_connected and monotonic() < self._valid_until_s
+            if self._woken.is_set() or not is_valid:
+                self._read()
+            return self._states
+
+    def wait(self, stop: Stop) -> None:
+        """Sleep until a member may have changed since the last look, or until `stop` is set."""
+        pause_s = _LONGEST_PAUSE_S if self._listener.is_connected else pause_since(self._changed_s)
+        Stop(stop, self._woken).wait(pause_s)
+
+    def wake(self) -> None:
+        """End the wait, and have the next look ask systemd. Never blocks."""
+        self._woken.set()
+
+    def _read(self) -> None:
+        # These come first, so that a signal during the call leads to another call.
+        self._woken = Stop()
+        self._valid_until_s = monotonic() + _BACKSTOP_S
+        try:
+            states = self._members.look()
+        except BaseException:
+            self._valid_until_s = -inf
+            raise
+        if states != self._states:
+            self._changed_s = monotonic()
+        self._states = states
+
+    def _on_systemd_signal(self, signal: Signal) -> None:
+        if not signal.unit:
+            # Any job or reload may have bound a new follower to a member. That can wait for the next look.
+            self._valid_until_s = -inf
+            return
+        if signal.unit not in self._members.names:
+            return
+        # A daemon that updates its status line causes signals without any news.
+        subject = (signal.unit, signal.kind)
+        if self._heard.get(subject) != signal.value:
+            self._heard[subject] = signal.value
+            self.wake()
+
+
+def pause_since(changed_s: float) -> float:
+    """Return the pause between two polls: short after a change, and ever longer without one."""
+    quiet_s = monotonic() - changed_s
+    return min(max(_SHORTEST_PAUSE_S, quiet_s / 10), _LONGEST_PAUSE_S)

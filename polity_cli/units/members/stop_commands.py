@@ -1,0 +1,109 @@
+"""Judges the stop commands of a service that is down, and runs them again.
+
+systemd calls a unit stopped even if its ExecStop= has failed. It skips ExecStop= after a start that failed
+half-way, and after a crash of the main process, which may have been a mere client of the real work.
+"""
+
+import os
+import re
+from typing import NamedTuple
+
+from polity_cli.system import files, systemd
+from polity_cli.system.systemd import State
+from polity_cli.units.members.containers import Container, uses_engine
+from polity_cli.units.members.states import has_main_ended_first, is_task, time_of, was_main_killed
+
+PROPERTIES = (
+    *("Type", "RemainAfterExit", "Result", "ExecStop", "ExecStopPost", "TimeoutStopUSec", "ExecMainCode"),
+    *("ExecMainStatus", *(f"{event}ExitTimestampMonotonic" for event in ("ExecMain", "Active", "Inactive"))),
+)
+_DAEMONS = ("forking", "notify", "notify-reload", "dbus")
+"""With these types, the main process is the work itself."""
+_NOT_COPIED = re.compile(
+    r"Exec(Start|Stop|Condition|Reload).*|Restart.*|Timeout.*|Type|ExitType|RemainAfterExit|PIDFile|Sockets"
+    r"|BusName|WatchdogSec|RuntimeMaxSec|SuccessExitStatus|(Failure|StartLimit)Action"
+)
+
+
+class Debt(NamedTuple):
+    """The settings whose commands have not succeeded. Unless they `must_succeed`, one more try is enough."""
+
+    keys: tuple[str, ...]
+    must_succeed: bool
+
+
+def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) -> Debt | None:
+    """Return the stop commands that a service which is down still owes.
+
+    A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
+    knowledge: systemd notes a kill only for a main process.
+    """
+    if state["Result"] == "success" or is_task(state):
+        return None
+    container = Container.of(state)
+    keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
+    if not keys:
+        return None
+    is_work_out_of_sight = state["Type"] == "oneshot" or (uses_engine(state) and container is None)
+    if is_work_out_of_sight:
+        return Debt(keys, must_succeed=True)
+    is_dead = _has_crashed(state) or was_main_killed(state)
+    if is_dead and state["Type"] in _DAEMONS:
+        return None
+    return Debt(keys, must_succeed=not (is_dead or was_killed or is_sick))
+
+
+def _are_settled(commands: str, container: Container | None) -> bool:
+    """Return whether none of these commands needs another try."""
+    failed = [command for command in systemd.commands_in(commands) if not command.has_succeeded]
+    if container is None:
+        return not failed
+    # The engine has said that the container is gone, and then `docker stop` fails.
+    return all(container.is_all_that_ends(command.line) for command in failed)
+
+
+def _has_crashed(state: State) -> bool:
+    has_started = time_of(state, "ActiveExit") >= time_of(state, "InactiveExit")
+    return not has_started or has_main_ended_first(state)
+
+
+def helper_of(unit: str) -> str:
+    return f"polity-stop-{unit}"
+
+
+def run(state: State, debt: Debt) -> None:
+    """Run the commands as a copy of the unit, which has its user and environment. Raises Unfit, OSError."""
+    helper = helper_of(state["Id"])
+    path = f"{systemd.unit_folder('/run/systemd/system')}/{helper}"
+    files.replace(path, os.fsencode(_helper_text(state, debt)), 0o644)
+    try:
+        systemd.run("systemctl", "start", "--", helper, timeout_s=None)
+    finally:
+        os.unlink(path)
+
+
+def _helper_text(state: State, debt: Debt) -> str:
+    """Return a oneshot unit with the service's settings, which starts what the service's stop would."""
+    unit = state["Id"]
+    settings = systemd.settings(unit, "Service")
+    lines = [f"{key}={value}" for key, value in settings if not _NOT_COPIED.fullmatch(key)]
+    for wanted in debt.keys:
+        commands: list[str] = []
+        for value in (value for key, value in settings if key == wanted):
+            commands = [*commands, f"ExecStart={value}"] if value else []  # an empty value clears the list
+        lines += commands
+    stem = unit.removesuffix(".service")
+    names = {"%n": unit, "%N": stem, "%p": stem.partition("@")[0]}
+    body = re.sub("%.", lambda found: names.get(found[0], found[0]), "\n".join(lines))
+    return f"""[Unit]
+Description=polity: repeats the stop of {unit}
+DefaultDependencies=no
+CollectMode=inactive-or-failed
+StartLimitIntervalSec=0
+
+[Service]
+{body}
+Type=oneshot
+TimeoutStartSec={state["TimeoutStopUSec"]}
+Environment=SERVICE_RESULT={state["Result"]}
+"""

@@ -1,0 +1,1 @@
+"""What the commands of `polity service` do on their own node."""

@@ -1,0 +1,130 @@
+"""Keeps `polity service add` from taking an address that is in use. A take-over makes no such check."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from ipaddress import ip_address
+from typing import NamedTuple
+
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system import ethernet
+from polity_cli.system.clock import Deadline
+from polity_cli.system.ethernet import IP
+from polity_cli.system.interfaces import Assigned
+from polity_cli.system.log import logger
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.addresses import Address, Cards, addresses_of
+
+_MOST_REPORTED = 64
+"""A report cuts a longer list of members short."""
+
+
+class _Holder(NamedTuple):
+    """Another node that has the role's work. `members` is None if its report does not tell."""
+
+    ip: IP | None
+    members: Sequence[str] | None
+
+    def may_have(self, address: Address) -> bool:
+        if self.members is None:
+            return True
+        return any(member.startswith(f"{address.ip}/") for member in self.members)
+
+
+def check_here(definition: Definition) -> None:
+    """Raise BadInput if this machine needs one of the addresses, and Unfit if one has no card."""
+    addresses = addresses_of(definition.addresses, definition.interfaces)
+    cards = Cards(addresses)
+    for address in addresses:
+        if any(cards.is_first_of_subnet(entry) for entry in _set_by_others(cards, address)):
+            raise _fixed(address)
+        for own in cards.near(address):
+            # Without its prefix, the address could not show that it is the subnet's broadcast address.
+            Address(f"{address.ip}/{own.address.network.prefixlen}")
+        cards.card_for(address)
+
+
+def check_network(session: Session, definition: Definition, timeout_s: float) -> list[str]:
+    """Raise BadInput if a machine other than the role's holder has an address. Returns warnings."""
+    addresses = addresses_of(definition.addresses, definition.interfaces)
+    cards = Cards(addresses)
+    node_ips = _node_ips(session)
+    warnings = []
+    by_card = defaultdict(list)
+    for address in addresses:
+        for node, ip in node_ips.items():
+            if ip == address.ip:
+                raise _fixed(address, node)
+        if _set_by_others(cards, address):
+            warnings.append(
+                f"{address.ip} is set here already, and polity takes it over. Make sure that no other "
+                "program sets it again, and no network configuration at the next boot"
+            )
+        by_card[cards.card_for(address)].append(address)
+    for card, on_card in by_card.items():
+        try:
+            _check_card(session, definition.role, card, on_card, Deadline(timeout_s))
+        except OSError as error:
+            warnings.append(f"cannot ask whether another machine has {on_card[0].ip}: {error.strerror}")
+    return warnings
+
+
+def _check_card(session: Session, role: str, card: int, addresses: list[Address], deadline: Deadline) -> None:
+    if _find_conflict(card, addresses, _other_holder(session, role, deadline)) is None:
+        return
+    # The role may have got a new holder during the first probe.
+    if conflict := _find_conflict(card, addresses, _other_holder(session, role, deadline)):
+        raise conflict
+
+
+def _find_conflict(card: int, addresses: list[Address], holder: _Holder | None) -> BadInput | None:
+    own_ips = [
+        own.address.ip for own in Cards(addresses).own if own.card == card and own.address.version == 4
+    ]
+    holder_ips = [holder.ip] if holder is not None and holder.ip is not None else []
+    answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], card)
+    logger.debug("answers on card %d: %s; holder: %s", card, dict(answers), holder)
+    # Some routers, as in clouds, answer for any address, and so for this machine's too.
+    proxies = {hardware for ip in own_ips for hardware in answers[ip]}
+    holder_cards = {hardware for ip in holder_ips for hardware in answers[ip]}
+    for address in addresses:
+        others = answers[address.ip] - proxies
+        if others & holder_cards:
+            others -= holder_cards
+        elif len(others) == 1 and holder is not None and holder.may_have(address):
+            continue  # a card need not answer for the address of another card
+        if others:
+            return BadInput(
+                f"{address.ip} is in use: another machine answers for it ({', '.join(sorted(others))})",
+                hint="choose a free address, or remove it from that machine. If that is the node on which "
+                "the service runs now, run this command there first",
+            )
+    return None
+
+
+def _other_holder(session: Session, role: str, deadline: Deadline) -> _Holder | None:
+    node = session.tenure_of(lock_of(role), deadline=deadline).holder
+    if node is None or node == session.node:
+        return None
+    report = read_reports(session, [node], roles=[role], fresh_s=None, deadline=deadline).get(node)
+    members = report.work[0].members if report is not None and report.work else ()
+    is_whole = 0 < len(members) < _MOST_REPORTED
+    return _Holder(_node_ips(session).get(node), members if is_whole else None)
+
+
+def _node_ips(session: Session) -> dict[str, IP]:
+    alive = [node for node in session.members() if node.status == MemberStatus.ALIVE and node.address]
+    return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
+
+
+def _set_by_others(cards: Cards, address: Address) -> list[Assigned]:
+    """Return the entries that no supervisor has set. Earlier versions set theirs without the mark."""
+    entries = cards.entries_of(address)
+    return [entry for entry in entries if not entry.is_floating and (entry.is_permanent or entry.has_route)]
+
+
+def _fixed(address: Address, machine: str = "this machine") -> BadInput:
+    return BadInput(f"{address.ip} is a fixed address of {machine}", hint="choose a free address")

@@ -1,0 +1,298 @@
+"""Decides whether `polity service add` may tie these members: by the line, this node, and the cluster."""
+
+import os
+import shutil
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, assert_never
+
+from polity_cli.client.drains import check_unreserved
+from polity_cli.client.seats import check_seats
+from polity_cli.client.session import Session
+from polity_cli.consensus.names import known_as
+from polity_cli.consensus.shell import shell_option
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import DROP_IN, read
+from polity_cli.units.definition import Definition, Fence, UnitKind, is_mount, kind_of
+from polity_cli.units.fences import watchdog
+from polity_cli.units.guards import inspection
+from polity_cli.units.members import disks
+from polity_cli.units.members.addresses import addresses_of
+from polity_cli.units.members.members import has_lost_its_daemon
+from polity_cli.units.members.mounts import is_of_the_system
+from polity_cli.units.setup import address_conflicts, rivals
+from polity_cli.units.supervisor.term import SHORTEST_LEASE_S
+from polity_cli.units.tie import Tie, tie_of_role, ties_with
+
+_BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")
+_LOOK_S = 0.1
+
+
+def check_line(definition: Definition, lease_s: int, seats: int) -> None:
+    """Raise BadInput if the members and options do not go together."""
+    if not definition.text:
+        raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
+    addresses_of(definition.addresses, definition.interfaces)
+    if definition.prefer is not None:
+        check_name(definition.prefer, "node name of --prefer", MAX_NODE_BYTES)
+    if definition.units and lease_s < SHORTEST_LEASE_S:
+        raise BadInput(
+            f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"
+        )
+    if definition.mounts and definition.fence is None:
+        raise BadInput(
+            f"{definition.mounts[0]} needs a --fence, because a node that is silent may still write to the "
+            "disk",
+            hint="with --fence watchdog such a node resets itself, and with --fence manual the role waits "
+            "for a person. --fence none is only for a file system that several nodes may mount",
+        )
+    if seats > 1 and (definition.addresses or (definition.mounts and definition.fence != Fence.NONE)):
+        raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
+
+
+class Admitted(NamedTuple):
+    """`definition` has its role, and the units by the names that systemd gives them."""
+
+    tie: Tie
+    definition: Definition
+    states: dict[str, State]
+
+
+def admit(definition: Definition, seats: int, dropped: Collection[str], state_dir: str) -> Admitted:
+    """Make all checks that need only this node, and choose the tie. Raises BadInput, Unfit."""
+    states = inspection.find(definition.units)
+    definition = definition._replace(units=tuple(states))
+    check_node(definition, states, state_dir)
+    tie, definition = choose_tie(definition, dropped)
+    check_fence(tie, definition)
+    check_unreserved(definition.role)
+    check_seats(definition.role, seats)
+    return Admitted(tie, definition, states)
+
+
+def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
+    """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
+    for unit in sorted(definition.units, key=is_mount, reverse=True):  # a wrong disk matters most
+        _check_unit(unit, states[unit], state_dir)
+    for flaw in inspection.flaws_of_members(definition, states):
+        raise BadInput(flaw.text, hint=flaw.hint)
+    _check_order(definition.units)
+    if definition.addresses:
+        _check_addresses(definition)
+
+
+def _check_unit(unit: str, state: State, state_dir: str) -> None:
+    match kind_of(unit):
+        case UnitKind.MOUNT:
+            _check_shareable(state["Where"], state_dir)
+        case UnitKind.SERVICE:
+            _check_service(unit, state)
+        case unknown:
+            assert_never(unknown)
+
+
+def _check_shareable(point: str, state_dir: str) -> None:
+    if not point:  # the unit is missing, which the inspection says
+        return
+    needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
+    if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
+        raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
+
+
+def _check_service(unit: str, state: State) -> None:
+    if unit in systemd.closure(_BEFORE_POLITY, ["After"]):
+        raise BadInput(
+            f"polity itself starts only after {unit}", hint="name a unit that polity does not need"
+        )
+    if has_lost_its_daemon(state):
+        raise BadInput(
+            f"{unit} is active without a process, which polity would take for a failure",
+            hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
+        )
+
+
+def _check_order(units: Sequence[str]) -> None:
+    for position, unit in enumerate(units[:-1]):
+        started_before = _started_before(unit, units)
+        for later in units[position + 1 :]:
+            if later in started_before:
+                raise BadInput(
+                    f"systemd starts {unit} after {later}",
+                    hint=f"name {later} first. To change the order of a mount that already has a role, run "
+                    "`polity service remove` first",
+                )
+
+
+def _started_before(unit: str, members: Collection[str]) -> set[str]:
+    """Return all units that systemd starts before this one, apart from the order that a new line replaces."""
+    states = systemd.closure([unit], ["After"])
+    found = set()
+    pending = [unit]
+    while pending:
+        later = pending.pop()
+        for earlier in systemd.names_in(states[later]["After"]):
+            is_replaced = later in members and earlier in members and _is_order_of_tie(earlier, later)
+            if earlier not in found and not is_replaced:
+                found.add(earlier)
+                pending.append(earlier)
+    return found
+
+
+def _is_order_of_tie(earlier: str, later: str) -> bool:
+    """Return whether only polity's drop-in orders two services. Mounts have implicit orders too."""
+    if is_mount(earlier) or is_mount(later):
+        return False
+    if f"\nAfter={earlier}\n" not in read(f"{systemd.FOLDER}/{later}.d/{DROP_IN}"):
+        return False
+    after = _declared(later, "After")
+    before = _declared(earlier, "Before")
+    if any("%" in name for name in (*after, *before)):  # a specifier may stand for the other unit
+        return False
+    return after.count(earlier) == 1 and later not in before
+
+
+def _declared(unit: str, relation: str) -> list[str]:
+    values = [value for key, value in systemd.settings(unit, "Unit") if key == relation]
+    return " ".join(values).split()
+
+
+def check_fence(tie: Tie, definition: Definition) -> None:
+    """Raise Unfit if the line would newly rely on a watchdog device that is known not to reset."""
+    if definition.fence == Fence.WATCHDOG and tie.definition().fence != Fence.WATCHDOG:
+        watchdog.check_trusted()
+
+
+def _check_addresses(definition: Definition) -> None:
+    if shutil.which("ip", path=disks.SYSTEM_PATH) is None:
+        raise Unfit("--ip needs the program `ip`", hint="install the package iproute2")
+    address_conflicts.check_here(definition)
+
+
+def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[Tie, Definition]:
+    """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
+
+    A tie keeps its name when it gets further members. Its role depends on the line alone. The line may
+    leave out only those of its units that are `dropped`.
+    """
+    for unit in dropped:
+        if unit in definition.units:
+            raise BadInput(f"{unit} is both named and dropped", hint="give it only once")
+    has_default_role = not definition.role
+    if has_default_role:
+        definition = definition._replace(role=Tie.named_after(definition).stem.removesuffix(".mount"))
+    known = ties_with(*definition.members)
+    tie = known[0] if known else Tie.named_after(definition)
+    if len(known) > 1:
+        raise _taken(known[1])
+    if not known and tie in Tie.all():
+        raise _taken(tie)
+    of_role = tie_of_role(definition.role)
+    if of_role is not None and of_role != tie:
+        raise _taken(of_role)
+    if known:
+        _check_no_unit_forgotten(tie.definition(), definition, dropped)
+        _check_role_kept(tie.definition(), definition, has_default_role=has_default_role)
+    return tie, definition
+
+
+def _taken(other: Tie) -> BadInput:
+    definition = other.definition()
+    return BadInput(
+        f"{definition.text} has the role {definition.role} already",
+        hint="name all units and addresses of a role in one `polity service add`. Each can have "
+        "only one role; `polity service remove` stops it here and frees it from its role",
+    )
+
+
+def _check_no_unit_forgotten(before: Definition, after: Definition, dropped: Collection[str]) -> None:
+    forgotten = [unit for unit in before.units if unit not in after.units and unit not in dropped]
+    if not forgotten:
+        return
+    if any(map(is_mount, forgotten)):
+        way_out = "Or pause the role, and run `polity service remove` on all nodes first"
+    else:
+        way_out = "To take a service out of the group, name it with --drop"
+    raise BadInput(
+        f"the role {before.role} guards {', '.join(forgotten)}, which this line would let start on each node",
+        hint=f"name each unit again. {way_out}",
+    )
+
+
+def _check_role_kept(before: Definition, after: Definition, *, has_default_role: bool) -> None:
+    if before.role == after.role:
+        return
+    if before.mounts or (has_default_role and not after.is_plain):
+        raise BadInput(
+            f"{before.text} has the role {before.role}, and under {after.role} it could run on a second node",
+            hint=f"give {shell_option('--role', before.role)} on each node",
+        )
+
+
+def check_cluster(
+    session: Session, tie: Tie, definition: Definition, interruption: Stop, timeout_s: float
+) -> list[str]:
+    """Raise PolityError unless the other nodes allow this line. Returns warnings.
+
+    This needs a quorum, without which the members would stop, and start nowhere.
+    """
+    role = definition.role
+    tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
+    warnings = _check_home(session, tie, definition)
+    warnings += rivals.check(session, tie, definition, Deadline(timeout_s))
+    warnings += address_conflicts.check_network(session, definition, timeout_s)
+    lasting = _changed_lasting_members(tie, definition)
+    if lasting and not tenure.is_paused:
+        raise BadInput(
+            f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
+            hint=f"when {role} may stop, pause it with `polity pause`, repeat this "
+            "`polity service add` on each node, and then use `polity resume`",
+        )
+    if not definition.is_plain:
+        _check_holder_has_lock(session, role, interruption, timeout_s)
+    return warnings
+
+
+def _check_home(session: Session, tie: Tie, definition: Definition) -> list[str]:
+    """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
+    home = definition.prefer
+    if home is None:
+        return []
+    nodes = {member.name for member in session.members()}
+    nodes |= {voter.node for voter in session.electorate().voters}
+    if known_as(home, nodes) in nodes:
+        return []
+    problem = f"no node is called {home}, so it cannot be the home of {definition.role}"
+    if tie.definition().prefer == home:
+        return [problem]
+    raise BadInput(problem, hint=f"give --prefer one of {', '.join(sorted(nodes))}, or let {home} join first")
+
+
+def _changed_lasting_members(tie: Tie, definition: Definition) -> list[str]:
+    """Return the new and the dropped members that a node whose line lacks them would leave behind."""
+    if tie not in Tie.all():
+        return []
+    changed = set(tie.definition().units) ^ set(definition.units)
+    states = inspection.look(sorted(changed))
+    return [unit for unit, state in states.items() if is_mount(unit) or state["Type"] == "oneshot"]
+
+
+def _check_holder_has_lock(session: Session, role: str, interruption: Stop, timeout_s: float) -> None:
+    patience = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
+    while True:
+        tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
+        is_elsewhere = tenure.is_leased and tenure.holder != session.node
+        if not is_elsewhere or session.tenure_of(lock_of(role)).holder:
+            return
+        if not patience.left_s() or interruption.wait(_LOOK_S):
+            raise Unfit(
+                f"{tenure.holder} runs {role} without checking its stops, by `polity run` or an earlier "
+                "version",
+                hint=f"upgrade polity on all nodes, and run this command on {tenure.holder} first",
+            )

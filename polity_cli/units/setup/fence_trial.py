@@ -1,0 +1,50 @@
+"""Lets the watchdog device reset this machine, to show that it can."""
+
+import os
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.errors import StillWorking
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.units import watchdog_owner
+from polity_cli.units.fences import watchdog, watchdog_devices
+from polity_cli.units.fences.watchdog_devices import Device
+from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.units.tie import Tie
+
+
+def check_node_is_spare(session: Session, deadline: Deadline) -> None:
+    """Raise StillWorking unless the node is drained, and has no work left. Raises PolityError."""
+    hint = "run `polity drain` first. It also checks that the cluster can do without this node"
+    if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:
+        raise StillWorking(f"nothing was tried: {session.node} is not drained", hint=hint)
+    tenures = session.holders(deadline=deadline).values()
+    has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
+    supervisors = map(state_of, Tie.all())
+    if has_run or watchdog_owner.claims() or any(found.holds or found.left for found in supervisors):
+        raise StillWorking(f"nothing was tried: {session.node} still has work", hint=hint)
+
+
+def open_device() -> Device:
+    """Flush the disks, and open the device that the fence would use. Raises Unfit."""
+    choice = watchdog_owner.configured_device()
+    os.sync()
+    try:
+        return watchdog_devices.open_first(watchdog_devices.candidates(choice), choice)
+    except OSError as error:
+        raise watchdog.unusable(str(error.strerror)) from None
+
+
+def limit_s(device: Device) -> int:
+    """Return how long other nodes allow for a reset (`definition.fed_for_s`)."""
+    return 2 * device.timeout_s
+
+
+def starve(device: Device, stop: Stop) -> None:
+    """Feed the device once. If the machine lives on until the limit or until `stop`, disarm and return."""
+    try:
+        device.feed()
+        stop.wait(limit_s(device))
+    finally:
+        device.disarm()

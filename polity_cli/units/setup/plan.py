@@ -1,0 +1,80 @@
+"""Chooses how a line of `polity service add` comes into force. `install.py` carries that out."""
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from enum import Enum
+from typing import NamedTuple
+
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.members.addresses import Address
+from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
+from polity_cli.units.supervisor import adoption, control, line_change
+from polity_cli.units.tie import Line, Tie
+
+
+class Way(Enum):
+    """How a line comes into force on this node."""
+
+    START = "stop what runs, and start a supervisor"
+    ADOPT = "start a supervisor under the running members"
+    KEEP = "the supervisor has this line already"
+    RELOAD = "the supervisor replaces itself"
+    RENEW = "stop the supervisor with its members, and start another"
+
+
+class Plan(NamedTuple):
+    """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
+
+    way: Way
+    running: Sequence[str]
+    cause: str = ""
+    holds: bool = False
+
+    @property
+    def interrupts(self) -> bool:
+        """Whether members that run on this node are stopped."""
+        if self.way is Way.RELOAD and self.holds:
+            return bool(self.cause)
+        return bool(self.running) and self.way not in (Way.KEEP, Way.ADOPT)
+
+
+def plan_for(
+    tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]
+) -> Plan:
+    """Choose the way that stops the least. Raises PolityError."""
+    line = Line.of(command)
+    addresses = map(Address, line.values("ip"))
+    running = [str(address) for address in addresses if address.present()]
+    running += [unit for unit, state in states.items() if not is_down(state)]
+    supervisor = state_of(tie)
+    if supervisor.is_active:
+        return _plan_change(tie, supervisor, line, running)
+    if not running:
+        return Plan(Way.START, running)
+    is_whole = not any(map(is_down, states.values()))
+    if os.path.exists(tie.supervisor_file) and not is_whole:
+        return Plan(Way.START, running, "an earlier supervisor has left it behind")
+    cause = adoption.gap_in(states) or obstacle_to_adoption()
+    return Plan(Way.START if cause else Way.ADOPT, running, cause)
+
+
+def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> Plan:
+    old = supervisor.line
+    if old == line == Line.of(tie.command()):
+        return Plan(Way.KEEP, running)
+    supervisor.check_unblocked()
+    if cause := _why_renew(tie, old, line):
+        way = Way.RENEW
+    else:
+        way = Way.RELOAD
+        cause = line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
+    if cause:
+        supervisor.check_unpinned()
+    return Plan(way, running, cause, supervisor.holds)
+
+
+def _why_renew(tie: Tie, old: Line, new: Line) -> str:
+    """Return why the supervisor cannot replace itself for the new line, or ""."""
+    if cause := line_change.new_identity(old, new):
+        return cause
+    return "" if control.takes_orders(tie) else "its supervisor is of an earlier version"

@@ -1,0 +1,92 @@
+"""Brings the ties of this machine up to the installed version, and stops no work for that."""
+
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import NamedTuple
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system import needrestart, precedence_units, systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.unit_files import apply
+from polity_cli.units.fences import watchdog
+from polity_cli.units.guards import layout
+from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.units.supervisor import control
+from polity_cli.units.supervisor.control import Verb
+from polity_cli.units.tie import Tie
+
+LIMIT_S = 180.0
+"""A new line may need a restart, and systemd gives a stop 90 s by default."""
+
+
+class Result(StrEnum):
+    REPLACED = "replaced"
+    NOT_RUNNING = "not_running"
+    TOO_OLD = "too_old"
+    FAILED = "failed"
+
+
+class Reloaded(NamedTuple):
+    tie: Tie
+    result: Result
+    why: str = ""
+
+
+def reload_all() -> Iterator[Reloaded]:
+    """Rewrite the files, and replace the supervisors one at a time, so that each starts quickly."""
+    with layout.changing():
+        needrestart.exempt_units()
+        precedence_units.install()
+        watchdog.renew_owner()
+        for tie in Tie.all():
+            try:
+                _refresh_files(tie)
+                yield _reload(tie, may_restart_idle=True)
+            except (BadInput, Unfit) as error:
+                yield Reloaded(tie, Result.FAILED, str(error))
+
+
+def tie_named(name: str) -> Tie:
+    """Return the tie with this role or this supervisor. Raises BadInput."""
+    for tie in Tie.all():
+        if name in (tie.supervisor, tie.definition().role):
+            return tie
+    raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
+
+
+def reload_one(tie: Tie) -> Reloaded:
+    """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
+    with layout.changing():
+        return _reload(tie, may_restart_idle=False)
+
+
+def replace(tie: Tie) -> str:
+    """Have a supervisor execute the command in its file. Returns why it has not, or ""."""
+    try:
+        return control.order(tie, Verb.RELOAD, Deadline(LIMIT_S))
+    except TimeoutError:
+        return f"the supervisor will replace itself later, and says: {state_of(tie).status}"
+
+
+def _refresh_files(tie: Tie) -> None:
+    changes = layout.plan(tie, layout.wanted_files(tie, tie.command()))
+    if changes.paths:
+        apply(changes)
+        systemd.systemctl("daemon-reload")
+
+
+def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
+    supervisor = state_of(tie)
+    if not supervisor.is_active:
+        return Reloaded(tie, Result.NOT_RUNNING)
+    if supervisor.left:
+        return Reloaded(tie, Result.FAILED, f"it is blocked: {supervisor.left}")
+    if control.takes_orders(tie):
+        error = replace(tie)
+        return Reloaded(tie, Result.FAILED if error else Result.REPLACED, error)
+    if not (may_restart_idle and supervisor.is_idle):
+        return Reloaded(tie, Result.TOO_OLD, "its version cannot replace itself")
+    systemd.systemctl("restart", "--", tie.supervisor)
+    if not state_of(tie).is_active:
+        return Reloaded(tie, Result.FAILED, "it does not start again")
+    return Reloaded(tie, Result.REPLACED)

@@ -1,0 +1,125 @@
+"""Asks the other nodes whether a job has the role of a new tie, or another role its disk or address."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from polity_cli.client import uses
+from polity_cli.client.reports import read_reports
+from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_option, shell_word
+from polity_cli.consensus.uses import Kind
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.members import disks
+from polity_cli.units.tie import Tie
+from polity_cli.wire.report import NodeReport, Origin, WorkReport
+from polity_cli.wire.ties import Findings, Holdings, Match, Overlap, ties_by_role
+
+
+def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline) -> list[str]:
+    """Raise BadInput if the line would make a new conflict. Returns warnings. Raises PolityError.
+
+    A conflict that exists already does not keep a person from changing an option. `polity status` shows it.
+    """
+    role = session.name_of(definition.role, deadline=deadline)
+    use = uses.read(session, role, deadline)
+    reports = read_reports(session)
+    known = _members_so_far(tie, definition.role)
+    if not known:
+        check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
+    reports.pop(session.node, None)  # its files say more, and `choose_tie` has read them
+    ties = ties_by_role(reports)
+    if tie.command() and not known:
+        old_role = session.name_of(tie.definition().role, deadline=deadline)
+        if old_role != role:
+            _check_old_role_rests(session, old_role, ties.pop(old_role, {}), deadline)
+    exclusive = (*definition.addresses, *definition.mounts)
+    if not exclusive:
+        return []
+    own = WorkReport(role=role, members=definition.members, fence=definition.fence or Fence.NONE)
+    own = Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
+    warnings = list(check_members(own, ties, known))
+    # A node that has left may only be rebooting.
+    silent = {node.name for node in session.members()} - {session.node, *reports}
+    if silent:
+        warnings.append(
+            f"there is no report from {', '.join(sorted(silent))}. Make sure that no role but {role} has "
+            f"{' or '.join(exclusive)} there"
+        )
+    return warnings
+
+
+def _members_so_far(tie: Tie, role: str) -> set[str]:
+    before = tie.definition()
+    if not tie.command() or before.role != role:
+        return set()
+    return {member.partition("/")[0] for member in before.members}
+
+
+def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
+    """Raise BadInput if these nodes, or a holder, could do a tie's work under its former role."""
+    tenure = session.tenure_of(role, deadline=deadline)
+    workers = {session.tenure_of(lock_of(role), deadline=deadline).holder}
+    if not tenure.is_paused:
+        workers |= {tenure.holder, *nodes}
+    others = sorted(node for node in workers if node and node != session.node)
+    if others:
+        raise BadInput(
+            f"the role is still {role} on {', '.join(others)}, so the work could run under both roles",
+            hint=f"give {shell_option('--role', role)}. To rename the role, stop its work with "
+            "`polity pause`, and then repeat this command on each node",
+        )
+
+
+def check_no_job(role: str, reports: Mapping[str, NodeReport], *, is_recorded_as_job: bool) -> None:
+    """Raise BadInput if a job has the role. One that has never run shows only in the reports."""
+    nodes = [
+        node
+        for node, report in reports.items()
+        if any(work.role == role and work.origin == Origin.TIMER for work in report.work)
+    ]
+    hint = "give another --role on each node"
+    if nodes:
+        raise BadInput(
+            f"{role} is the role of a job on {', '.join(nodes)}, which would run no more", hint=hint
+        )
+    if is_recorded_as_job:
+        raise BadInput(
+            f"{role} is the role of a job, which would run no more",
+            hint=f"{hint}. If that job is gone: `polity forget {shell_word(role)}`",
+        )
+
+
+def check_members(
+    own: WorkReport, ties: Mapping[str, Mapping[str, WorkReport]], known: Collection[str]
+) -> Iterator[str]:
+    """Raise BadInput if another role has a member of `own` that is not `known` here. Yields warnings."""
+    partners = ties.get(own.role, {})
+    holdings = Holdings.of([own, *partners.values()])
+    for role, works in ties.items():
+        if role == own.role:
+            continue
+        theirs = Holdings.of(works.values())
+        logger.debug("comparing %s with %s of the role %s", holdings, theirs, role)
+        for overlap in holdings.overlaps(theirs):
+            verb = "has" if overlap.match is Match.SAME else "may have"
+            text = f"the role {role} on {', '.join(works)} {verb} {overlap.text} too"
+            if overlap.is_conflict and overlap.member not in known:
+                raise BadInput(
+                    f"{text}. Under {own.role}, two nodes would use it at once",
+                    hint=_hint(overlap, role, works),
+                )
+            yield f"{text}, and nothing keeps two roles from using it at once"
+
+
+def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
+    hint = f"for the same service, give {shell_option('--role', role)}"
+    if not any(work.is_running for work in works.values()):
+        hint += ". If that role was removed from all nodes, retire it with `polity forget`"
+    if not is_mount(overlap.member):
+        return f"{hint}. Otherwise choose another address"
+    if overlap.match is Match.SAME:
+        return f"{hint}. A separate disk needs a UUID of its own, also if it is a copy"
+    return f"{hint}. If the disks are separate, name each by UUID=, and upgrade polity on all their nodes"

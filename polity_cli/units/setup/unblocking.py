@@ -1,0 +1,50 @@
+"""Takes a person's word that the work of a blocked role is gone: for the voters, and for this node."""
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.client.seats import split_seat
+from polity_cli.client.session import Session
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.run import work_lock
+from polity_cli.system import files, systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.units.tie import Tie, tie_of_role
+
+
+class Block(NamedTuple):
+    """The work may still be on `node`. The voters' `lock` says so, or the supervisor of this node's `tie`."""
+
+    node: str | None
+    lock: Tenure | None
+    tie: Tie | None
+
+
+def find(session: Session, role: str, deadline: Deadline) -> Block:
+    """Return what blocks a role or a seat. Raises PolityError."""
+    lock = work_lock.blocking(session, role, deadline)
+    tie = _blocked_tie(split_seat(role)[0])
+    if lock is not None:
+        return Block(lock.holder, lock, tie)
+    return Block(session.node if tie else None, None, tie)
+
+
+def _blocked_tie(role: str) -> Tie | None:
+    """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
+    tie = tie_of_role(role) if systemd.is_running() else None
+    return tie if tie and state_of(tie).left else None
+
+
+def lift(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
+    """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
+    is_done = block.lock is not None and work_lock.unblock(session, lock_of(role), block.lock, deadline)
+    if block.tie is None or block.node != session.node:
+        return is_done
+    inspection.check_systemd(as_root=not is_done)
+    with suppress(OSError):  # the supervisor has just ended
+        files.replace(block.tie.unblock_file, b"", 0o644)
+        return True
+    return is_done

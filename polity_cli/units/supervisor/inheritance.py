@@ -1,0 +1,99 @@
+"""What a supervisor hands over to the program that replaces it in the same process.
+
+Nobody renews a lease while Python starts. So the old program first has a quorum confirm a longer lease
+(`prolong`), and voters keep the longer of two leases of one term. It hands over the time at which that lease
+ends. The new program derives its deadline from that time by its own bounds, so a deadline never grows without
+a confirmation.
+"""
+
+from math import ceil
+from typing import NamedTuple
+
+from polity_cli.client.client import Client
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import CLOCKS_DIFFER, QUERY_TIMEOUT_S, Bounds, Job
+from polity_cli.run.renewals import Renewals
+from polity_cli.run.run_locks import RunLock
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.stop import Stop
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.units.supervisor.orders import Replace
+
+_SHORTEST_GAP_S = 6.0
+"""Python starts within a second. But if the node dies just now, the take-over waits for this time too."""
+_SLOWER = 4
+"""The new program may start this much slower than in its trial, as during an upgrade of many packages."""
+
+
+class Tenancy(NamedTuple):
+    """A role or a work lock. `lease_ends_s` is by `boottime_s`."""
+
+    name: str
+    tenure: Tenure
+    lease_ends_s: float
+
+    @staticmethod
+    def of(renewals: Renewals) -> "Tenancy":
+        return Tenancy(renewals.held.job.role, renewals.held.tenure, renewals.holder.lease_ends_s)
+
+
+class Holding(NamedTuple):
+    """The role that the old program held. Without a `lock` the members are gone, and must start again.
+
+    `work_term` is the term in which the members have started, and `timeout_s` that of the watchdog device.
+    """
+
+    node: str
+    seat: int
+    electorate: Electorate
+    run_lock: RunLock
+    role: Tenancy
+    lock: Tenancy | None = None
+    work_term: int = 0
+    timeout_s: int = 0
+    is_pinned: bool = False
+    is_up: bool = False
+
+    def held(self, tenancy: Tenancy, job: Job, client: Client) -> HeldRole:
+        """Return the role or the lock under the bounds of the new `job`."""
+        job = job._replace(role=tenancy.name, seat=self.seat)
+        confirmed_s = as_confirmed_s(tenancy.lease_ends_s, job.bounds)
+        return HeldRole(job, client, self.node, tenancy.tenure, self.electorate, self.run_lock, confirmed_s)
+
+
+class Inheritance(NamedTuple):
+    """`was_stopped` says that the node does not stand by, because a person has stopped a member."""
+
+    holding: Holding | None = None
+    was_stopped: bool = False
+
+
+def as_confirmed_s(lease_ends_s: float, bounds: Bounds) -> float:
+    """Return the time of an ordinary confirmation whose lease would end at `lease_ends_s`."""
+    return lease_ends_s - bounds.lease_s / CLOCKS_DIFFER
+
+
+def has_time_for(order: Replace, renewals: Renewals) -> bool:
+    """Whether the new program would start before its deadline."""
+    return renewals.holder.expires_s >= boottime_s() + _needed_s(order, renewals.held.job.bounds)
+
+
+def prolong(order: Replace, renewals: Renewals) -> None:
+    """Confirm a lease that outlasts the replacement, and tell the holder. Raises PolityError."""
+    held = renewals.held
+    bounds = held.job.bounds
+    added_s = ceil(CLOCKS_DIFFER * (_needed_s(order, bounds) + ANSWER_S))
+    longer = bounds._replace(added_lease_s=bounds.added_lease_s + added_s)
+    prolonged = held._replace(job=held.job._replace(bounds=longer))
+    with held.session(QUERY_TIMEOUT_S, Stop()) as session:
+        lease_ends_s = boottime_s() + longer.lease_s / CLOCKS_DIFFER
+        tenure = prolonged.confirm(session, Deadline(QUERY_TIMEOUT_S))
+    renewals.put(as_confirmed_s(lease_ends_s, bounds), tenure)
+
+
+def _needed_s(order: Replace, bounds: Bounds) -> float:
+    """Return how far away the deadline must be. A longer lease keeps more of itself for a stop."""
+    growth_s = max(0, order.lease_s - bounds.given_lease_s)
+    return max(_SHORTEST_GAP_S, _SLOWER * order.start_s) + growth_s / 2

@@ -1,0 +1,74 @@
+"""Puts the process of a supervisor together, at its first start and after it has replaced itself."""
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+
+from polity_cli.client.client import Client
+from polity_cli.config.settings import Settings
+from polity_cli.errors import BadInput
+from polity_cli.run.job import Job
+from polity_cli.system import systemd
+from polity_cli.system.log import set_level
+from polity_cli.system.signals import StopSignal
+from polity_cli.system.waker import Waker
+from polity_cli.units.definition import Definition
+from polity_cli.units.fences.watchdog import Watchdog
+from polity_cli.units.guards.upkeep import Upkeep
+from polity_cli.units.members.addresses import Address
+from polity_cli.units.members.group import Group
+from polity_cli.units.supervisor import adoption, replacement
+from polity_cli.units.supervisor.control import Control
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.supervisor import Supervisor
+from polity_cli.units.tie import Line, Tie
+from polity_cli.wire.report import described
+
+
+def supervise(job: Job, definition: Definition, load_settings: Callable[[], Settings]) -> None:
+    """Work until a stop signal. Raises PolityError."""
+    tie = _own_tie()
+    if replacement.TRIAL_VARIABLE in os.environ:
+        load_settings()
+        print(replacement.FORMAT, flush=True)
+        return
+    adopts = adoption.take_request(tie)
+    notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # it is not for the checks, nor for `systemctl`
+    if not notify_socket:
+        raise _not_by_systemd()
+    ending = StopSignal()
+    package = replacement.receive()
+    kept = {Address(text).ip for text in definition.addresses}  # another prefix is the same address
+    for address in map(Address, package.addresses if package else ()):
+        if address.ip not in kept:
+            address.remove()
+    line = Line.of(sys.argv)
+    with closing(Client(load_settings())) as client:
+        set_level(client.settings.log_level)
+        node = Node(
+            job=job,
+            definition=definition,
+            client=client,
+            group=Group(tie, definition),
+            upkeep=Upkeep(tie, definition),
+            watchdog=Watchdog(tie.stem),
+            control=Control(tie, line, notify_socket, package),
+            waker=Waker(),
+            notify=partial(systemd.notify, notify_socket),
+            ending=ending,
+            options=described(line.shared_options()),
+        )
+        Supervisor(node, load_settings).serve(package.inheritance if package else None, adopts=adopts)
+
+
+def _own_tie() -> Tie:
+    for tie in Tie.all():
+        if tie.runtime_folder == os.environ.get("RUNTIME_DIRECTORY"):
+            return tie
+    raise _not_by_systemd()
+
+
+def _not_by_systemd() -> BadInput:
+    return BadInput("only systemd may start this command", hint="use `polity service add`")

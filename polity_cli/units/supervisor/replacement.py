@@ -1,0 +1,159 @@
+"""Executes a supervisor's new command in the same process, and passes its `Inheritance` on.
+
+systemd sees the same main process, so it keeps the members, and the time of its watchdog runs on. If the new
+program fails or hangs, systemd therefore ends the members within the lease. That is safe, but an outage, so
+the command gets a trial first.
+
+Later versions must read `FORMAT` 1. They ignore keys that they do not know.
+"""
+
+import os
+import signal
+import subprocess
+from collections.abc import Sequence
+from functools import partial
+from time import monotonic
+from typing import Any, NamedTuple, NoReturn
+
+import msgpack
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import Unfit
+from polity_cli.run.run_locks import RunLock
+from polity_cli.system import processes
+from polity_cli.system.output import last_line
+from polity_cli.system.threads import run_in_thread
+from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
+from polity_cli.wire.electorate_codec import decode_record, encode_record
+
+FORMAT = "1"
+TRIAL_VARIABLE = "POLITY_TRIAL"
+"""Asks the command to load its code and settings, to print the formats that it reads, and to exit."""
+_VARIABLE = "POLITY_INHERITANCE"
+_TRIAL_S = 60.0
+"""Less than the time for which systemd waits for a reload."""
+_HELD_BACK = {signal.SIGTERM, signal.SIGINT}
+
+
+class Package(NamedTuple):
+    """All that crosses the `exec`. `addresses` are those of the old line.
+
+    `caller` is the descriptor of the command that waits for the new program. `report` is the old connection
+    to the agent, which keeps the node's report whole until the new program has connected.
+    """
+
+    inheritance: Inheritance
+    addresses: Sequence[str]
+    caller: int | None
+    report: int | None
+
+    @property
+    def descriptors(self) -> list[int]:
+        found = [self.caller, self.report]
+        if holding := self.inheritance.holding:
+            found += [*holding.run_lock.fds, holding.run_lock.runner_socket]
+        return [fd for fd in found if fd is not None]
+
+
+def try_out(command: Sequence[str]) -> float:
+    """Return how many seconds the command needs to start. Raises Unfit unless it could take over."""
+    began_s = monotonic()
+    try:
+        done = subprocess.run(
+            command,
+            env=os.environ | {TRIAL_VARIABLE: FORMAT},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_TRIAL_S,
+        )
+    except subprocess.TimeoutExpired:
+        raise Unfit(f"the new program did not start within {_TRIAL_S:g} s") from None
+    except OSError as error:
+        raise Unfit(f"{command[0]} cannot be started: {error.strerror}") from None
+    if done.returncode or FORMAT.encode() not in done.stdout.split():
+        raise Unfit(f"the new program cannot take over: {_cause_in(done.stderr)}")
+    return monotonic() - began_s
+
+
+def _cause_in(stderr: bytes) -> str:
+    """Return polity's own message, which its hint follows, or else the end of Python's traceback."""
+    own = [line for line in stderr.splitlines() if line.startswith(b"polity: ")]
+    return last_line(own[-1].removeprefix(b"polity: ") if own else stderr) or "it gives no reason"
+
+
+def execute(command: Sequence[str], package: Package, notify_socket: str) -> NoReturn:
+    """Become the new program. Raises OSError, and then this program can go on."""
+    environment = os.environ | {_VARIABLE: encode(package), "NOTIFY_SOCKET": notify_socket}
+    signal.pthread_sigmask(signal.SIG_BLOCK, _HELD_BACK)  # until the new program has its handlers
+    try:
+        _set_inheritable(package, True)
+        os.execve(command[0], list(command), environment)
+    finally:
+        _set_inheritable(package, False)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _HELD_BACK)
+
+
+def receive() -> Package | None:
+    """Return what the old program has handed over, if any. Call this once signals have their handlers."""
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _HELD_BACK)
+    text = os.environ.pop(_VARIABLE, "")
+    if not text:
+        return None
+    package = decode(text)
+    _set_inheritable(package, False)
+    for child in list(processes.children(os.getpid())):  # such as the old checker, which ends by itself
+        run_in_thread("polity reaper", partial(os.waitpid, child, 0))
+    return package
+
+
+def _set_inheritable(package: Package, is_inheritable: bool) -> None:
+    for fd in package.descriptors:
+        os.set_inheritable(fd, is_inheritable)
+
+
+def encode(package: Package) -> str:
+    holding = package.inheritance.holding
+    fields = {
+        "format": FORMAT,
+        "addresses": package.addresses,
+        "caller": package.caller,
+        "report": package.report,
+        "was_stopped": package.inheritance.was_stopped,
+        "holding": holding and _fields_of(holding),
+    }
+    data: bytes = msgpack.packb(fields, unicode_errors="surrogateescape")
+    return data.hex()
+
+
+def decode(text: str) -> Package:
+    fields = msgpack.unpackb(bytes.fromhex(text), unicode_errors="surrogateescape")
+    holding = fields["holding"] and _holding_of(fields["holding"])
+    inheritance = Inheritance(holding, fields["was_stopped"])
+    return Package(inheritance, fields["addresses"], fields["caller"], fields["report"])
+
+
+def _fields_of(holding: Holding) -> dict[str, Any]:
+    lock = holding.run_lock
+    return holding._asdict() | {
+        "electorate": encode_record(holding.electorate),
+        "run_lock": [lock.path, lock.fd, lock.node_socket, lock.runner_socket, lock.name, lock.is_lent],
+    }
+
+
+def _holding_of(fields: dict[str, Any]) -> Holding:
+    """Undo `_fields_of`. The run lock is a file of this node, and `lock` is the cluster's work lock."""
+    path, fd, *more = fields["run_lock"]
+    run_lock = RunLock(path, fd)
+    run_lock.node_socket, run_lock.runner_socket, run_lock.name, run_lock.is_lent = more
+    known = {name: value for name, value in fields.items() if name in Holding._fields}
+    return Holding(**known)._replace(
+        electorate=decode_record(fields["electorate"]),
+        run_lock=run_lock,
+        role=_tenancy_of(fields["role"]),
+        lock=fields["lock"] and _tenancy_of(fields["lock"]),
+    )
+
+
+def _tenancy_of(values: list[Any]) -> Tenancy:
+    name, tenure, lease_ends_s = values
+    return Tenancy(name, Tenure(*tenure), lease_ends_s)
