@@ -121,6 +121,13 @@ class WorkReport(NamedTuple):
     phase_s: float = 0.0
     why: str = ""
     """The cause of the phases UNFIT and BLOCKED."""
+    without_mount: tuple[str, ...] = ()
+    """A service and a mount unit, while the service runs without that mount, or has files hidden under it."""
+    is_down: bool = False
+    """Whether a member is down under a pin, and nothing is starting.
+
+    With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
+    """
     seat: str = ""
     term: int = 0
     failure: str = ""

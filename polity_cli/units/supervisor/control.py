@@ -20,6 +20,7 @@ from polity_cli.system.unit_files import read
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import Inheritance
 from polity_cli.units.supervisor.orders import LetGo, Orders, Replace
+from polity_cli.units.supervisor.record import Record
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.tie import Line, Tie
 
@@ -45,6 +46,7 @@ class Control:
         self._notify_socket = notify_socket
         self._inherited = inherited
         self._caller: int | None = None
+        self._record: Record | None = None
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
         """Take orders from now on. Raises OSError."""
@@ -55,6 +57,10 @@ class Control:
             listener.listen()
             os.replace(f"{path}.new", path)
         start_thread("polity control", self._serve, listener, on_reload_error)
+
+    def publish(self, record: Record) -> None:
+        """Answer commands with this record from now on. Never blocks."""
+        self._record = record
 
     def execute(self, order: Replace, inheritance: Inheritance, report: int | None) -> None:
         """Replace this program. Returns only after a failure, which ends the order."""
