@@ -17,10 +17,9 @@ from polity_cli.cli.run_options import health_of, health_options, whole_seconds
 from polity_cli.client.seats import check_seats
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system.clock import DAY_S
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence
 from polity_cli.units.members.addresses import distinct
 from polity_cli.units.setup import admission
-from polity_cli.units.supervisor.term import SHORTEST_LEASE_S
 from polity_cli.units.tie import HEALTH_OPTIONS, unit_named
 
 _LEASE_S = 10

@@ -4,7 +4,11 @@ from enum import Enum, StrEnum, auto
 from math import ceil, inf
 from typing import NamedTuple
 
+from polity_cli.errors import Unfit
 from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+
+SHORTEST_LEASE_S = 3
+"""systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
 
 
 class Fence(StrEnum):
@@ -60,6 +64,10 @@ class Definition(NamedTuple):
         earlier = self.units[: self.units.index(self.mounts[-1])]
         return [unit for unit in earlier if not is_mount(unit)]
 
+    def mounts_before(self, unit: str) -> list[str]:
+        """Return the mounts without which a named unit must not run."""
+        return [earlier for earlier in self.units[: self.units.index(unit)] if is_mount(earlier)]
+
     @property
     def members(self) -> tuple[str, ...]:
         return *self.addresses, *self.units
@@ -73,6 +81,17 @@ class Definition(NamedTuple):
         """Whether standbys may be of a version that ignores the work lock, and waits only for the role."""
         has_options = bool(self.addresses) or self.fence is not None or self.stop_timeout_s is not None
         return len(self.units) <= 1 and not self.mounts and not has_options
+
+    @property
+    def fence_kind(self) -> Fence:
+        """The fence in force. Raises Unfit for an unknown one, as a later version may have stored."""
+        try:
+            return Fence.NONE if self.fence is None else Fence(self.fence)
+        except ValueError:
+            raise Unfit(
+                f"{self.role} has the fence {self.fence!r}, which this version of polity does not know",
+                hint="upgrade polity on this node",
+            ) from None
 
     @property
     def is_fenced(self) -> bool:

@@ -8,8 +8,11 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
+from polity_cli.run.job import Bounds
 from polity_cli.system import files, systemd
+from polity_cli.units.definition import fed_for_s, fenced_bounds
 from polity_cli.units.fences import watchdog_devices
+from polity_cli.units.fences.interface import Cover, Fencing
 from polity_cli.units.fences.watchdog_devices import Candidate
 from polity_cli.units.watchdog_owner import FOLDER, SOCKET, Claim, claims, configured_device, read_claim
 from polity_cli.wire.ties import Effect, Flaw
@@ -62,6 +65,38 @@ class Watchdog:
         with suppress(FileNotFoundError):
             os.unlink(self._path)
             _ask()
+
+
+class WatchdogFence(Fencing):
+    """With a time-out of 0, as for a stop on a node that has no claim, this fence does nothing."""
+
+    def __init__(self, watchdog: Watchdog) -> None:
+        self._watchdog = watchdog
+
+    def timeout_s(self) -> int:
+        return self._watchdog.timeout_s()
+
+    def lock_bounds(self, role: Bounds, timeout_s: int) -> Bounds:
+        return fenced_bounds(role, timeout_s) if timeout_s else role
+
+    def arm(self, cover: Cover) -> None:
+        if cover.timeout_s:
+            self._watchdog.arm(_claim_for(cover))
+
+    def extend(self, cover: Cover) -> None:
+        if cover.timeout_s:
+            self._watchdog.extend(_claim_for(cover))
+
+    def disarm(self) -> None:
+        self._watchdog.disarm()
+
+    def armed_timeout_s(self) -> int:
+        claim = self._watchdog.claim
+        return claim.timeout_s if claim else 0
+
+
+def _claim_for(cover: Cover) -> Claim:
+    return Claim(cover.confirmed_s + fed_for_s(cover.bounds, cover.timeout_s), cover.timeout_s)
 
 
 class _Answer(NamedTuple):

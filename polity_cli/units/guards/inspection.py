@@ -264,7 +264,9 @@ def _loose_parts(definition: Definition, unit: str, state: State) -> Iterator[Fl
     followers = set(_related(state, "BoundBy")) & set(_related(state, "Before"))
     for other in _related(state, "BoundBy", "ConsistsOf"):
         is_companion = other.endswith(".socket") or other.startswith(_DISK_WRITERS)
-        if not (is_companion or other in followers or other in definition.units):
+        # A service that a new line leaves out still has polity's drop-in.
+        was_named = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
+        if not (is_companion or was_named or other in followers or other in definition.units):
             hint = f"if {other} does the work, name that. Otherwise give it BindsTo={unit} and After={unit}"
             yield Flaw(Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint)
 

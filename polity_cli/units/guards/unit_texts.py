@@ -14,6 +14,7 @@ from polity_cli.units.fences import watchdog
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.containers import Container
 from polity_cli.units.members.members import sockets_of
+from polity_cli.units.members.mounts import point_of
 from polity_cli.units.tie import Line, Tie
 
 HEAD = "# Written by `polity service add`, and kept as it is. `polity service remove` deletes it.\n"
@@ -96,6 +97,8 @@ def _service(tie: Tie, definition: Definition, unit: str, state: State) -> str:
     text = guard(tie, definition, unit)
     for earlier in definition.units[: definition.units.index(unit)]:
         text += f"After={earlier}\n"
+    for mount in definition.mounts_before(unit):
+        text += _need_of(mount)
     for socket in sockets_of(state):
         text += f"Wants={socket}\n"
     if unit not in definition.before_mounts:  # systemd would stop those before the supervisor unmounts
@@ -113,6 +116,18 @@ RestartPreventExitStatus=
     if state["RestartMaxDelayUSec"]:
         text += "RestartMaxDelaySec=infinity\nRestartSteps=0\n"
     return text
+
+
+def _need_of(mount: str) -> str:
+    """Return the settings that keep a service from running without a mount, but never start the mount."""
+    # PartOf= passes on a stop or a restart by systemctl, and StopPropagatedFrom= also a plain `umount`.
+    text = f"PartOf={mount}\nStopPropagatedFrom={mount}\n"
+    point = point_of(mount).replace("%", "%%")
+    if not point.isprintable():  # a condition has no escapes
+        return text
+    if point.endswith((" ", "\\")):  # systemd would strip the blank, or join the next line
+        point += "/"
+    return f"ConditionPathIsMountPoint={point}\n{text}"
 
 
 def any_disk_check(tie: Tie, mount_file: str, mount_drop_in: str) -> str:

@@ -57,7 +57,7 @@ class Group:
         """
         members = self._members
         if not os.path.exists(self._tie.permit):  # otherwise this process has inherited a term
-            members.reread_mounts()
+            members.begin_term()
             members.list_for_last_resort()
             self._restarts.clear()
             for unit in members.definition.units:

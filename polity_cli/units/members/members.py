@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
+from time import monotonic
 from typing import assert_never
 
 from polity_cli.errors import Unfit
@@ -17,17 +18,21 @@ from polity_cli.units.definition import Definition, UnitKind, is_mount, kind_of
 from polity_cli.units.members import cgroup, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.containers import Container
+from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
 from polity_cli.units.members.mounts import Mount
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.states import is_dying, is_running, time_of
 from polity_cli.units.tie import Tie
 
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
+_REMAINS_S = 4.0
+"""The time that the other processes of a crashed service get to end, before a restart kills them."""
 _PROPERTIES = (
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),
-    *("ExecStart", "User", "Environment", *stop_commands.PROPERTIES),
+    *("ExecStart", "User", "Environment", "InactiveEnterTimestampMonotonic", *stop_commands.PROPERTIES),
 )
 
 
@@ -43,6 +48,7 @@ class Members:
         """Each named unit, and then its followers."""
         self._cgroups: dict[str, str] = {}
         self._mounts: dict[str, Mount] = {}
+        self._containers = ContainerWatch()
 
     @property
     def names(self) -> list[str]:
@@ -83,9 +89,51 @@ class Members:
             self._mounts[name] = mount if is_first else Mount(mount.point)
         return self._mounts[name]
 
-    def reread_mounts(self) -> None:
-        """Forget the mounts. Call this only before a term: a stop must check what was mounted."""
+    def begin_term(self) -> None:
+        """Forget the mounts and containers. Call this only before a term: a stop must check what was here."""
         self._mounts = {}
+        self._containers = ContainerWatch()
+
+    def sight(self, name: str, state: State) -> Sight:
+        """Return what systemd's state does not tell of a unit, and note what its stop must check."""
+        if is_mount(name):
+            if not is_down(state):
+                with suppress(Unfit, OSError):
+                    self.mount(name).note_presence()
+            return Sight()
+        sighting = self._containers.sight(state)
+        if sighting is Sighting.ENDED:
+            return Sight(lost=f"the container of {name} has ended")
+        if name in self.definition.units and has_lost_its_daemon(state):
+            return Sight(lost=f"{name} has no process left")
+        if sighting is Sighting.UNKNOWN:
+            return Sight(doubt=f"the engine does not tell whether the container of {name} runs")
+        return Sight()
+
+    def prepare_start(self, name: str) -> None:
+        """Note what the stop of a unit must check, before its start. Raises Unfit, OSError."""
+        if is_mount(name):
+            self.mount(name)
+
+    def end_remains(self, name: str, state: State) -> bool:
+        """End what a crashed unit has left. Returns whether it can start again. Raises Unfit."""
+        if is_running(state):  # the restart runs its stop commands
+            return True
+        if is_dying(state) or self.processes_of(name):
+            waited_s = monotonic() - time_of(state, "ActiveExit")
+            if waited_s > _REMAINS_S:
+                self.kill([name])
+            # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
+            return waited_s > 2 * _REMAINS_S and not is_dying(state)
+        container = Container.of(state)
+        if container is not None and container.presence():
+            container.end(kills=False)
+        return True
+
+    def has_hidden_files(self, service: str, mount: str) -> bool:
+        """Return whether a service uses a file or folder that the mount now hides. Raises Unfit, OSError."""
+        main_pid = int(self.states[service]["MainPID"] or 0)
+        return self.mount(mount).hides_files_of({main_pid, *self.processes_of(service)} - {0})
 
     def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
         """Return what shows that a unit is still here; "" if nothing does. Silence counts as here."""

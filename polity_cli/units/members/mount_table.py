@@ -12,6 +12,13 @@ from typing import NamedTuple
 _IN_MEMORY = ("tmpfs", "ramfs", "overlay")
 
 
+class Place(NamedTuple):
+    """The number of a file system, and a path from its root. These are the same in each namespace."""
+
+    number: str
+    path: str
+
+
 class Entry(NamedTuple):
     """A line of mountinfo, see proc(5)."""
 
@@ -20,6 +27,11 @@ class Entry(NamedTuple):
     point: str
     type: str
     source: str
+
+    def place_of(self, path: str) -> Place:
+        """Return where a path leads through this mount."""
+        inner = os.path.relpath(path, self.point)
+        return Place(self.number, os.path.normpath(os.path.join(self.root, inner)))
 
     def comes_from(self, source: str) -> bool:
         """Return whether this is a mount of that export or dataset. A mere label, as of tmpfs, is none."""
@@ -80,6 +92,47 @@ def paths_in_use(pid: int) -> list[str]:
         with suppress(OSError):
             paths.append(os.readlink(f"/proc/{pid}/{link}"))
     return paths
+
+
+def hidden_at(point: str, entries: list[Entry]) -> Place | None:
+    """Return the folder that a mount at this point hides; None if nothing is hidden."""
+    on_top = [entry for entry in entries if entry.point == point]
+    around = [entry for entry in entries if entry.point != point and is_within(point, entry.point)]
+    if not on_top or not around:
+        return None
+    parent = max(reversed(around), key=lambda entry: len(entry.point))
+    hidden = parent.place_of(point)
+    is_bound_to_itself = hidden == on_top[-1].place_of(point)
+    return None if is_bound_to_itself else hidden
+
+
+def places_in_use(pid: int, folder: str) -> list[Place]:
+    """Return the open files and the working folder that a process has within a folder, unless deleted."""
+    try:
+        with open(f"/proc/{pid}/mountinfo", errors="surrogateescape") as file:
+            entries = {line.partition(" ")[0]: _parse(line) for line in file}
+        links = ["cwd", *(f"fd/{fd}" for fd in os.listdir(f"/proc/{pid}/fd"))]
+    except OSError:  # the process has ended
+        return []
+    places = []
+    for link in links:
+        # A copy of the descriptor keeps path and mount together, while the process closes and opens files.
+        with suppress(OSError):
+            if is_within(os.readlink(f"/proc/{pid}/{link}"), folder):
+                path, mount_id = _path_and_mount_id(f"/proc/{pid}/{link}")
+                if mount_id in entries and not path.endswith(" (deleted)"):
+                    places.append(entries[mount_id].place_of(path))
+    return places
+
+
+def _path_and_mount_id(link: str) -> tuple[str, str]:
+    fd = os.open(link, os.O_PATH)  # this does not open the file itself
+    try:
+        with open(f"/proc/self/fdinfo/{fd}") as file:
+            words = file.read().split()
+        return os.readlink(f"/proc/self/fd/{fd}"), words[words.index("mnt_id:") + 1]
+    finally:
+        os.close(fd)
 
 
 def is_within(path: str, folder: str) -> bool:

@@ -4,6 +4,7 @@ import errno
 import os
 import re
 import stat
+from collections.abc import Iterable
 from contextlib import suppress
 
 from polity_cli.errors import Unfit
@@ -80,6 +81,14 @@ class Mount:
         self._seen = frozenset()  # the kernel gives these numbers to other file systems now
         return ""
 
+    def hides_files_of(self, pids: Iterable[int]) -> bool:
+        """Return whether one of these processes uses what lies under the mount. Raises OSError."""
+        hidden = mount_table.hidden_at(self.point, mount_table.own_entries())
+        if hidden is None:
+            return False
+        used = (place for pid in pids for place in mount_table.places_in_use(pid, self.point))
+        return any(place.number == hidden.number and is_within(place.path, hidden.path) for place in used)
+
     def evict(self, signal_number: int | None) -> None:
         """Send this signal, if any, to the users of the file system, and try to unmount all its copies."""
         for namespace in mount_table.namespaces():
@@ -114,6 +123,12 @@ class Mount:
         """Return whether the machine also mounts the source for other work, which must be left alone."""
         elsewhere = [entry for entry in mount_table.own_entries() if not is_within(entry.point, self.point)]
         return any(entry.comes_from(self.source) for entry in elsewhere)
+
+
+def point_of(unit: str) -> str:
+    """Return the Where= of a mount unit. Its name says that, even while the unit is missing."""
+    escaped = os.fsencode(unit.removesuffix(".mount").replace("-", "/").lstrip("/"))
+    return "/" + os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", lambda code: bytes([int(code[1], 16)]), escaped))
 
 
 def is_of_the_system(point: str) -> bool:

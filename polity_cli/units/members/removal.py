@@ -26,6 +26,8 @@ from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.observer import pause_since
 from polity_cli.units.members.states import was_main_killed
 
+BLOCKED_S = 5.0
+"""A stop that takes longer is reported, unless systemd is still at it."""
 _FIRST_RETRY_S = 0.1
 """Killed processes need a moment to let go of a mount."""
 _LONGEST_RETRY_S = 5.0

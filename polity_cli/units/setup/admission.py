@@ -20,7 +20,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import Definition, Fence, UnitKind, is_mount, kind_of
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence, UnitKind, is_mount, kind_of
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import inspection
 from polity_cli.units.members import disks
@@ -28,7 +28,6 @@ from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.members import has_lost_its_daemon
 from polity_cli.units.members.mounts import is_of_the_system
 from polity_cli.units.setup import address_conflicts, rivals
-from polity_cli.units.supervisor.term import SHORTEST_LEASE_S
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
 _BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")

@@ -19,13 +19,12 @@ from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import inspection
 from polity_cli.units.members.members import Members
-from polity_cli.units.members.removal import Removal
+from polity_cli.units.members.removal import BLOCKED_S, Removal
 from polity_cli.units.setup import reloading
 from polity_cli.units.setup.plan import Way
 from polity_cli.units.setup.supervisor_state import blocked_error, state_of
 from polity_cli.units.supervisor import adoption, control
 from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.supervisor.custody import BLOCKED_S
 from polity_cli.units.tie import OWNER_FILE, Tie, tie_of_role, ties_with, unit_named
 
 

@@ -1,0 +1,12 @@
+"""What polity sees of a member beyond the state that systemd gives it."""
+
+from typing import NamedTuple
+
+
+class Sight(NamedTuple):
+    """Both texts are empty if nothing speaks against systemd's word."""
+
+    lost: str = ""
+    """What has ended although systemd calls the unit active."""
+    doubt: str = ""
+    """Why the member cannot be seen to be up."""
