@@ -30,6 +30,9 @@ LAYERS = [
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
+# The rooms of `units/`, from the top down.
+ROOMS = ["__init__", "setup", "supervisor", "guards", "members", "fences", "tie", "definition"]
+
 # The consensus package may not use the clock, random numbers, files or the network.
 PURE = {
     "collections",
@@ -95,6 +98,19 @@ def test_a_package_imports_only_from_packages_below_it(path):
     if package == "run" and path.read_text().startswith('"""The former name of'):
         package = "edges"
     assert violations("cli" if package == "__main__" else package, path.read_text()) == []
+
+
+def room_of(module):
+    name = module.split(".")[2]
+    return ROOMS.index("fences" if name == "watchdog_owner" else name)
+
+
+def test_a_room_of_units_imports_only_from_rooms_below_it():
+    for path in (PACKAGE / "units").rglob("*.py"):
+        module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
+        for other in imports(ast.parse(path.read_text())):
+            if other.startswith("polity_cli.units."):
+                assert room_of(other) >= room_of(module), f"{module} imports {other}"
 
 
 def test_the_holder_has_no_clock_and_no_input_or_output():

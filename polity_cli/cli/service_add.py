@@ -121,7 +121,7 @@ def _carry_out(
             "files": changes.paths,
             "interrupts": plan.interrupts,
         }
-        note = "\n".join(stop_times(definition, job.bounds, states))
+        note = "\n".join(stop_times(tie, definition, job.bounds, states))
         if dry_run or session is None:
             return preview(data, changes, _effects(plan, tie, definition, "would"))._replace(note=note)
         if plan.running or plan.cause:

@@ -12,9 +12,11 @@ from polity_cli.cli.retirement import retire
 from polity_cli.cli.service_options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
+from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.setup import install
+from polity_cli.units.tie import Tie
 
 
 @click.command(
@@ -64,7 +66,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         return service_add.preview(data, changes, [f"would leave {definition.text} {state}"])
     with layout.changing():
         install.remove(tie, layout.plan(tie, {}), keeps_running=keeps_running)
-    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(definition))
+    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(tie, definition))
     if options:  # otherwise only drop-ins were left, and the role is a guess
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
@@ -79,13 +81,13 @@ def _after_letting_go(definition: Definition) -> Iterator[str]:
         yield f"After the next boot, polity will not bring back {', '.join(lost)}."
 
 
-def _after_stop(definition: Definition) -> Iterator[str]:
+def _after_stop(tie: Tie, definition: Definition) -> Iterator[str]:
     yield f"{definition.text} is stopped, and has no role on this node any more."
     for unit, state in inspection.find(definition.units).items():
         if state["UnitFileState"] == "enabled":
             yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
             yield f"To prevent that: `systemctl disable {shell_word(unit)}`."
-    if definition.fence == Fence.MANUAL:
+    if definition.fence in [name for name, fence in fences_of(tie).items() if not fence.lapses]:
         unblock = f"polity service unblock {shell_word(definition.role)}"
         yield f"If this node had no quorum just now, the role may wait for it: see `{unblock}`."
     for unit in definition.mounts:

@@ -1,6 +1,6 @@
 """What `polity service add` has tied to a role, and the time limits that follow from its fence."""
 
-from enum import Enum, StrEnum, auto
+from enum import StrEnum
 from math import ceil, inf
 from typing import NamedTuple
 
@@ -19,20 +19,8 @@ class Fence(StrEnum):
     NONE = "none"
 
 
-class UnitKind(Enum):
-    """The kinds of member that are units. The package's docstring says how to add one."""
-
-    SERVICE = auto()
-    """Also any follower that is no mount, such as a socket."""
-    MOUNT = auto()
-
-
-def kind_of(unit: str) -> UnitKind:
-    return UnitKind.MOUNT if unit.endswith(".mount") else UnitKind.SERVICE
-
-
 def is_mount(unit: str) -> bool:
-    return kind_of(unit) is UnitKind.MOUNT
+    return unit.endswith(".mount")
 
 
 class Definition(NamedTuple):
@@ -54,7 +42,7 @@ class Definition(NamedTuple):
 
     @property
     def services(self) -> list[str]:
-        return [unit for unit in self.units if kind_of(unit) is UnitKind.SERVICE]
+        return [unit for unit in self.units if not is_mount(unit)]
 
     @property
     def before_mounts(self) -> list[str]:

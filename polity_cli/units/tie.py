@@ -6,6 +6,7 @@
 - Services are bound to the supervisor. If the supervisor dies or misses its watchdog's time, its
   ExecStopPost= removes the addresses and kills the services' processes. The next supervisor ends and checks
   the rest.
+- A service starts only while each mount before it in the line is mounted, and stops with that mount.
 - Mounts have no order with the supervisor, which would make a cycle with local-fs.target.
 """
 
@@ -20,9 +21,7 @@ from polity_cli.run.job import HealthCheck, Job
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import read, words_of
 from polity_cli.units.definition import Definition
-from polity_cli.units.fences import watchdog
 
-OWNER_FILE = f"{FOLDER}/{watchdog.UNIT}"
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
 """In the order of the fields of `HealthCheck`."""
 _SUPERVISOR = "polity-service@"

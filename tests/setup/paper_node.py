@@ -98,7 +98,6 @@ def paper_node(root: Path):
         patch.setattr(systemd, "FOLDER", str(node.folder))
         patch.setattr(tie, "FOLDER", str(node.folder))
         patch.setattr(layout, "LASTING_FOLDER", str(root / "lasting"))
-        patch.setattr(layout, "OWNER_FILE", str(node.folder / watchdog.UNIT))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)
         patch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")

@@ -6,8 +6,9 @@ import pytest
 
 from polity_cli.system.unit_files import Changes
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout, repair, unit_texts
+from polity_cli.units.guards import layout, repair, unit_texts
 from polity_cli.units.members import disks
+from polity_cli.units.members.kinds.mount import is_mounted_with_all
 from polity_cli.units.tie import Tie
 
 TIE = Tie.of("web")
@@ -31,7 +32,7 @@ def test_the_longest_delay_of_a_restart_is_lifted_where_systemd_has_one(shown, i
     ],
 )
 def test_what_mount_all_would_mount(fstab, expected):
-    assert inspection.is_mounted_with_all("/srv/a b", fstab) == expected
+    assert is_mounted_with_all("/srv/a b", fstab) == expected
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,11 @@
 """What polity asks of a fence. The defaults are those of a fence that does nothing on the node."""
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from polity_cli.run.job import Bounds
+from polity_cli.system import systemd
+from polity_cli.wire.ties import Flaw
 
 
 class Cover(NamedTuple):
@@ -18,6 +21,31 @@ class Fencing:
 
     lapses = True
     """Whether the work lock of a silent node ends by itself."""
+
+    # For `add`, `remove` and the inspection
+
+    def check_new(self) -> None:
+        """Raise Unfit if a tie must not begin to rely on the fence on this node."""
+
+    def flaws(self) -> Iterator[Flaw]:
+        """Yield what is wrong with the fence of a standing tie. Raises Unfit, OSError."""
+        yield from ()
+
+    def shared_units(self) -> dict[str, str]:
+        """Return the text of each unit that must run before the supervisor, by its name.
+
+        All ties with this fence share these units, and the last one removes them.
+        """
+        return {}
+
+    def shared_files(self) -> dict[str, str]:
+        """Return the texts of `shared_units` by their paths."""
+        return {f"{systemd.FOLDER}/{unit}": text for unit, text in self.shared_units().items()}
+
+    def stop_without_quorum(self, role: Bounds) -> str:
+        """Say how long a stop may take, in words that follow "without a quorum,"."""
+        kill = f"a stop may take {role.kill_grace_s:g} s before KILL"
+        return f"{kill}, and about {role.lease_s - role.grace_s:g} s before another node starts"
 
     # For the supervisor
 

@@ -4,4 +4,4 @@ from polity_cli.units.fences.interface import Fencing
 
 
 class NoFence(Fencing):
-    pass
+    """Has all the defaults."""

@@ -1,6 +1,6 @@
 """Lists the fences."""
 
-from polity_cli.units.definition import Fence
+from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.fences.manual import ManualFence
 from polity_cli.units.fences.none import NoFence
@@ -15,3 +15,13 @@ def fences_of(tie: Tie) -> dict[Fence, Fencing]:
         Fence.MANUAL: ManualFence(),
         Fence.NONE: NoFence(),
     }
+
+
+def fence_of(tie: Tie, definition: Definition) -> Fencing:
+    """Return the fence that a line names. Raises Unfit for an unknown one."""
+    return fences_of(tie)[definition.fence_kind]
+
+
+def shared_files(tie: Tie) -> list[str]:
+    """Return the paths of all fences' units, which belong to no single tie."""
+    return [path for fence in fences_of(tie).values() for path in fence.shared_files()]

@@ -1,8 +1,12 @@
-"""A tie's claim on the watchdog device of its node (`watchdog_owner.py`)."""
+"""`--fence watchdog`: a node that cannot stop its work in time is reset by its watchdog device.
+
+Each tie at work has a claim on the device, and `watchdog_owner.py` feeds it while no claim has run out.
+"""
 
 import json
 import os
 import socket
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
@@ -10,6 +14,8 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.run.job import Bounds
 from polity_cli.system import files, systemd
+from polity_cli.system.unit_files import command_line
+from polity_cli.units import watchdog_owner
 from polity_cli.units.definition import fed_for_s, fenced_bounds
 from polity_cli.units.fences import watchdog_devices
 from polity_cli.units.fences.interface import Cover, Fencing
@@ -72,6 +78,22 @@ class WatchdogFence(Fencing):
 
     def __init__(self, watchdog: Watchdog) -> None:
         self._watchdog = watchdog
+
+    def check_new(self) -> None:
+        check_trusted()
+
+    def flaws(self) -> Iterator[Flaw]:
+        return flaws()
+
+    def shared_units(self) -> dict[str, str]:
+        return {UNIT: _owner_unit()}
+
+    def stop_without_quorum(self, role: Bounds) -> str:
+        timeout_s = watchdog_devices.TIMEOUTS_S[0]
+        lock = fenced_bounds(role, timeout_s)
+        reset_s = int(fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s)
+        kill = f"a stop may take {lock.kill_grace_s:.3g} s before KILL"
+        return f"{kill}, and about {reset_s} s before this machine is reset"
 
     def timeout_s(self) -> int:
         return self._watchdog.timeout_s()
@@ -154,3 +176,25 @@ def renew_owner() -> None:
     """Have systemd start the installed version of an old owner, unless its device is armed. Raises Unfit."""
     if _ask().device is None and not claims():
         systemd.systemctl("kill", "--", UNIT)
+
+
+def _owner_unit() -> str:
+    """Return the unit of `watchdog_owner.py`."""
+    return f"""[Unit]
+Description=polity: owns the watchdog device for --fence watchdog
+# While this node works under that fence, a stop of this unit resets the machine.
+RefuseManualStop=yes
+DefaultDependencies=no
+IgnoreOnIsolate=yes
+After=sysinit.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart={command_line([sys.executable, "-P", "-m", watchdog_owner.__name__])}
+RuntimeDirectory={FOLDER.removeprefix("/run/")}
+RuntimeDirectoryPreserve=yes
+OOMScoreAdjust=-1000
+Nice=-20
+Restart=always
+"""

@@ -1,1 +1,5 @@
-"""The files that keep members from starting without their role, and the inspection of a tie."""
+"""The files that keep a member from starting without its role.
+
+`layout.py` says where they are, and `unit_texts.py` puts them together. In the supervisor, `upkeep.py`
+repeats `inspection.py` and `repair.py`. `neighbours.py` names the units that do not move with a tie.
+"""

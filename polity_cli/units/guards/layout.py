@@ -13,9 +13,10 @@ from polity_cli.errors import Unfit
 from polity_cli.system import locks, systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, Changes, read
-from polity_cli.units.definition import Fence, is_mount
+from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.guards import inspection, unit_texts
-from polity_cli.units.tie import OWNER_FILE, Line, Tie
+from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.tie import Line, Tie
 
 LASTING_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
@@ -54,17 +55,14 @@ def wanted_files(
     states = states or inspection.look(definition.units)
     drop_ins = {}
     for unit, state in states.items():
-        own_name = f"{unit}.d/{DROP_IN}"
-        drop_ins[own_name] = unit_texts.member(tie, definition, unit, state)
-        for companion in inspection.companions_of(state):
+        kind = kind_of(unit, state)
+        drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(tie, definition, unit, state)
+        for companion in kind.companions(state):
             drop_ins[f"{companion}.d/{DROP_IN}"] = unit_texts.guard(tie, definition, unit)
-        if is_mount(unit) and state["SourcePath"] == inspection.FSTAB:
-            text = unit_texts.any_disk_check(tie, state["FragmentPath"], f"{systemd.FOLDER}/{own_name}")
-            drop_ins[f"systemd-fsck@.service.d/zz-polity-{unit}.conf"] = text
+        drop_ins |= kind.other_drop_ins(tie, state)
 
     texts = {tie.supervisor_file: unit_texts.supervisor(tie, command, states.values())}
-    if definition.fence == Fence.WATCHDOG:
-        texts[OWNER_FILE] = unit_texts.owner()
+    texts |= fence_of(tie, definition).shared_files()
     for folder in _drop_in_folders():
         texts |= {f"{folder}/{name}": text for name, text in drop_ins.items()}
     return {path: unit_texts.HEAD + text for path, text in texts.items()}
@@ -98,7 +96,8 @@ def _present_files(tie: Tie) -> list[str]:
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
         paths += [path for path in drop_ins if tie.permit in read(path)]
     paths.append(tie.supervisor_file)
-    others = [other for other in Tie.all() if other != tie]
-    if all(other.definition().fence != Fence.WATCHDOG for other in others):
-        paths.append(OWNER_FILE)
+    used_by_others = {other.definition().fence for other in Tie.all() if other != tie}
+    for name, fence in fences_of(tie).items():
+        if name not in used_by_others:
+            paths += fence.shared_files()
     return [path for path in paths if os.path.exists(path)]

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import disks
-from polity_cli.units.members.containers import Container
+from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.mounts import Mount, is_of_the_system
 from polity_cli.units.members.states import is_task
 
@@ -42,10 +42,9 @@ def advice_on_what_stays(
     yield from _needed_units(definition, moving, options)
     yield from _dependent_units(definition, moving, options)
     yield from _layers(definition, states)
-    for state in states.values():
-        container = Container.of(state)
-        if container and (revival := container.revival(state)):
-            yield Advice(*revival)
+    for unit, state in states.items():
+        for flaw in kind_of(unit, state).revivals(state):
+            yield Advice(flaw.text, flaw.hint)
 
 
 def _needed_units(
@@ -103,7 +102,7 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
 
 
 def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:
-    if definition.fence == Fence.WATCHDOG:
+    if definition.is_fenced:
         return options
     others = [option for option in options if not option.startswith("--fence=")]
     return [*others, "--fence=manual"]

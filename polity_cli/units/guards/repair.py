@@ -9,8 +9,9 @@ from polity_cli.system import systemd, unit_files
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes, read
+from polity_cli.units.fences.registry import shared_files
 from polity_cli.units.guards import inspection, layout, unit_texts
-from polity_cli.units.tie import OWNER_FILE, Line, Tie
+from polity_cli.units.tie import Line, Tie
 from polity_cli.wire.ties import Effect, Flaw
 
 
@@ -69,7 +70,7 @@ class Repair:
         planned = layout.plan(self._tie, layout.wanted_files(self._tie, self._command, states))
         if self._knows_best(states):
             own = {path: text for path, text in planned.written.items() if not self._is_foreign(path, text)}
-            return Changes(own, [path for path in planned.deleted if path != OWNER_FILE])
+            return Changes(own, [path for path in planned.deleted if path not in shared_files(self._tie)])
         missing = {path: text for path, text in planned.written.items() if not read(path)}
         return Changes(missing, [])
 
@@ -84,7 +85,7 @@ class Repair:
         """Return whether another supervisor wants the file as it is. The two would repair it for ever."""
         text = read(path)
         others = [tie for tie in Tie.all() if tie != self._tie]
-        if path == OWNER_FILE:
+        if path in shared_files(self._tie):
             return bool(text) and _start_commands(text) != _start_commands(wanted)
         return any(tie.condition in text for tie in others)
 

@@ -8,26 +8,24 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
-from time import monotonic
-from typing import assert_never
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
-from polity_cli.system.systemd import State, is_down
-from polity_cli.units.definition import Definition, UnitKind, is_mount, kind_of
+from polity_cli.system.systemd import State
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import cgroup, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
+from polity_cli.units.members.kinds.interface import Kind
+from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.members.kinds.service import has_lost_its_daemon as has_lost_its_daemon
+from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.sight import Sight
-from polity_cli.units.members.states import is_dying, is_running, time_of
 from polity_cli.units.tie import Tie
 
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
-_REMAINS_S = 4.0
-"""The time that the other processes of a crashed service get to end, before a restart kills them."""
 _PROPERTIES = (
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
@@ -48,7 +46,7 @@ class Members:
         """Each named unit, and then its followers."""
         self._cgroups: dict[str, str] = {}
         self._mounts: dict[str, Mount] = {}
-        self._containers = ContainerWatch()
+        self._kinds: dict[tuple[str, type[Kind]], Kind] = {}
 
     @property
     def names(self) -> list[str]:
@@ -79,6 +77,11 @@ class Members:
             stages.insert(0, stage)
         return stages
 
+    def kind(self, name: str, state: State) -> Kind:
+        """Return the same object for a unit throughout a term, unless an edit gives the unit another kind."""
+        kind = kind_of(name, state)
+        return self._kinds.setdefault((name, type(kind)), kind)
+
     def mount(self, name: str) -> Mount:
         """Return a unit's mount. Only the first mount of a device answers for it. Raises Unfit, OSError."""
         if name not in self._mounts:
@@ -90,45 +93,21 @@ class Members:
         return self._mounts[name]
 
     def begin_term(self) -> None:
-        """Forget the mounts and containers. Call this only before a term: a stop must check what was here."""
+        """Forget what was seen. Call this only before a term: a stop must check what was here."""
         self._mounts = {}
-        self._containers = ContainerWatch()
+        self._kinds = {}
 
     def sight(self, name: str, state: State) -> Sight:
         """Return what systemd's state does not tell of a unit, and note what its stop must check."""
-        if is_mount(name):
-            if not is_down(state):
-                with suppress(Unfit, OSError):
-                    self.mount(name).note_presence()
-            return Sight()
-        sighting = self._containers.sight(state)
-        if sighting is Sighting.ENDED:
-            return Sight(lost=f"the container of {name} has ended")
-        if name in self.definition.units and has_lost_its_daemon(state):
-            return Sight(lost=f"{name} has no process left")
-        if sighting is Sighting.UNKNOWN:
-            return Sight(doubt=f"the engine does not tell whether the container of {name} runs")
-        return Sight()
+        return self.kind(name, state).sight(self, state)
 
     def prepare_start(self, name: str) -> None:
         """Note what the stop of a unit must check, before its start. Raises Unfit, OSError."""
-        if is_mount(name):
-            self.mount(name)
+        self.kind(name, self.states[name]).prepare_start(self)
 
     def end_remains(self, name: str, state: State) -> bool:
         """End what a crashed unit has left. Returns whether it can start again. Raises Unfit."""
-        if is_running(state):  # the restart runs its stop commands
-            return True
-        if is_dying(state) or self.processes_of(name):
-            waited_s = monotonic() - time_of(state, "ActiveExit")
-            if waited_s > _REMAINS_S:
-                self.kill([name])
-            # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
-            return waited_s > 2 * _REMAINS_S and not is_dying(state)
-        container = Container.of(state)
-        if container is not None and container.presence():
-            container.end(kills=False)
-        return True
+        return self.kind(name, state).end_remains(self, state)
 
     def has_hidden_files(self, service: str, mount: str) -> bool:
         """Return whether a service uses a file or folder that the mount now hides. Raises Unfit, OSError."""
@@ -138,21 +117,9 @@ class Members:
     def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
         """Return what shows that a unit is still here; "" if nothing does. Silence counts as here."""
         try:
-            match kind_of(name):
-                case UnitKind.MOUNT:
-                    return self.mount(name).presence(is_thorough=is_thorough) or _activity(name, state)
-                case UnitKind.SERVICE:
-                    return _activity(name, state) or self._remains_of_service(name, state)
-                case unknown:
-                    assert_never(unknown)
+            return self.kind(name, state).presence(self, state, is_thorough=is_thorough)
         except (Unfit, OSError) as error:
             return f"{UNCHECKED} {name}: {error}"
-
-    def _remains_of_service(self, name: str, state: State) -> str:
-        if left := self.processes_of(name):
-            return f"{name} has left {processes.describe(left)}"
-        container = Container.of(state)
-        return container.presence() if container else ""
 
     def processes_of(self, name: str) -> set[int]:
         return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
@@ -202,22 +169,7 @@ class Members:
                 systemd.systemctl("reset-failed", "--", *failed)
 
 
-def _activity(name: str, state: State) -> str:
-    """Return what systemd says of a unit that is not down, or ""."""
-    return "" if is_down(state) else f"{name} is {state['ActiveState']}"
-
-
 def _control_groups(states: dict[str, State]) -> dict[str, str]:
     """Return the control group of each unit that has one of its own, except for mounts."""
     groups = {name: state["ControlGroup"] for name, state in states.items() if not is_mount(name)}
     return {name: group for name, group in groups.items() if group not in ("", "/")}
-
-
-def sockets_of(state: State) -> list[str]:
-    return sorted(name for name in systemd.names_in(state["TriggeredBy"]) if name.endswith(".socket"))
-
-
-def has_lost_its_daemon(state: State) -> bool:
-    """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
-    has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
-    return has_exited and not cgroup.processes_in({state["ControlGroup"]} - {""})

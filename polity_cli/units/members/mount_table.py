@@ -116,7 +116,6 @@ def places_in_use(pid: int, folder: str) -> list[Place]:
         return []
     places = []
     for link in links:
-        # A copy of the descriptor keeps path and mount together, while the process closes and opens files.
         with suppress(OSError):
             if is_within(os.readlink(f"/proc/{pid}/{link}"), folder):
                 path, mount_id = _path_and_mount_id(f"/proc/{pid}/{link}")
@@ -126,6 +125,7 @@ def places_in_use(pid: int, folder: str) -> list[Place]:
 
 
 def _path_and_mount_id(link: str) -> tuple[str, str]:
+    """Read both from one descriptor, because the process may reuse its own at any time."""
     fd = os.open(link, os.O_PATH)  # this does not open the file itself
     try:
         with open(f"/proc/self/fdinfo/{fd}") as file:

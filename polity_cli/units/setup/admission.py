@@ -1,10 +1,8 @@
 """Decides whether `polity service add` may tie these members: by the line, this node, and the cluster."""
 
-import os
 import shutil
-import sys
 from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple, assert_never
+from typing import NamedTuple
 
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.seats import check_seats
@@ -20,17 +18,15 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence, UnitKind, is_mount, kind_of
-from polity_cli.units.fences import watchdog
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
+from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
 from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.members import has_lost_its_daemon
-from polity_cli.units.members.mounts import is_of_the_system
+from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.setup import address_conflicts, rivals
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
-_BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")
 _LOOK_S = 0.1
 
 
@@ -52,7 +48,7 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
             hint="with --fence watchdog such a node resets itself, and with --fence manual the role waits "
             "for a person. --fence none is only for a file system that several nodes may mount",
         )
-    if seats > 1 and (definition.addresses or (definition.mounts and definition.fence != Fence.NONE)):
+    if seats > 1 and (definition.addresses or (definition.mounts and definition.is_fenced)):
         raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
 
 
@@ -79,42 +75,12 @@ def admit(definition: Definition, seats: int, dropped: Collection[str], state_di
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
     """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
     for unit in sorted(definition.units, key=is_mount, reverse=True):  # a wrong disk matters most
-        _check_unit(unit, states[unit], state_dir)
+        kind_of(unit, states[unit]).check(states[unit], state_dir)
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
     _check_order(definition.units)
     if definition.addresses:
         _check_addresses(definition)
-
-
-def _check_unit(unit: str, state: State, state_dir: str) -> None:
-    match kind_of(unit):
-        case UnitKind.MOUNT:
-            _check_shareable(state["Where"], state_dir)
-        case UnitKind.SERVICE:
-            _check_service(unit, state)
-        case unknown:
-            assert_never(unknown)
-
-
-def _check_shareable(point: str, state_dir: str) -> None:
-    if not point:  # the unit is missing, which the inspection says
-        return
-    needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
-    if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
-        raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
-
-
-def _check_service(unit: str, state: State) -> None:
-    if unit in systemd.closure(_BEFORE_POLITY, ["After"]):
-        raise BadInput(
-            f"polity itself starts only after {unit}", hint="name a unit that polity does not need"
-        )
-    if has_lost_its_daemon(state):
-        raise BadInput(
-            f"{unit} is active without a process, which polity would take for a failure",
-            hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
-        )
 
 
 def _check_order(units: Sequence[str]) -> None:
@@ -163,9 +129,9 @@ def _declared(unit: str, relation: str) -> list[str]:
 
 
 def check_fence(tie: Tie, definition: Definition) -> None:
-    """Raise Unfit if the line would newly rely on a watchdog device that is known not to reset."""
-    if definition.fence == Fence.WATCHDOG and tie.definition().fence != Fence.WATCHDOG:
-        watchdog.check_trusted()
+    """Raise Unfit if the line would newly rely on a fence that is known not to work here."""
+    if definition.fence != tie.definition().fence:
+        fence_of(tie, definition).check_new()
 
 
 def _check_addresses(definition: Definition) -> None:
@@ -279,7 +245,7 @@ def _changed_lasting_members(tie: Tie, definition: Definition) -> list[str]:
         return []
     changed = set(tie.definition().units) ^ set(definition.units)
     states = inspection.look(sorted(changed))
-    return [unit for unit, state in states.items() if is_mount(unit) or state["Type"] == "oneshot"]
+    return [unit for unit, state in states.items() if kind_of(unit, state).is_lasting(state)]
 
 
 def _check_holder_has_lock(session: Session, role: str, interruption: Stop, timeout_s: float) -> None:

@@ -15,8 +15,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import Changes, apply
-from polity_cli.units.definition import Definition, Fence
-from polity_cli.units.fences import watchdog
+from polity_cli.units.definition import Definition
+from polity_cli.units.fences.registry import fence_of, fences_of, shared_files
 from polity_cli.units.guards import inspection
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.removal import BLOCKED_S, Removal
@@ -25,7 +25,7 @@ from polity_cli.units.setup.plan import Way
 from polity_cli.units.setup.supervisor_state import blocked_error, state_of
 from polity_cli.units.supervisor import adoption, control
 from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.tie import OWNER_FILE, Tie, tie_of_role, ties_with, unit_named
+from polity_cli.units.tie import Tie, tie_of_role, ties_with, unit_named
 
 
 def add(tie: Tie, definition: Definition, changes: Changes, way: Way) -> None:
@@ -40,7 +40,7 @@ def add(tie: Tie, definition: Definition, changes: Changes, way: Way) -> None:
     systemd.systemctl("enable", "--", tie.supervisor)  # also reloads the units
     if way is Way.RELOAD:
         _reload(tie, definition)
-    _stop_owner(changes)
+    _stop_unused_fences(tie, changes)
     if not _is_active(tie.supervisor):
         if is_new:
             _forget_failures(tie, definition)
@@ -55,7 +55,8 @@ def _start_adopter(tie: Tie, definition: Definition, changes: Changes) -> None:
     apply(Changes(own, []))
     systemd.systemctl("daemon-reload")
     try:
-        _check_fence(tie, definition)
+        _start_fence(tie, definition)
+        fence_of(tie, definition).timeout_s()  # raises Unfit if the fence is unusable
         _forget_failures(tie, definition)
         with adoption.asking(tie):
             systemd.systemctl("start", "--", tie.supervisor)
@@ -67,10 +68,9 @@ def _start_adopter(tie: Tie, definition: Definition, changes: Changes) -> None:
         raise Unfit(f"{definition.text} keeps running without a role: {error}", hint=error.hint) from None
 
 
-def _check_fence(tie: Tie, definition: Definition) -> None:
-    if definition.fence == Fence.WATCHDOG:
-        systemd.systemctl("start", "--", watchdog.UNIT)
-        watchdog.Watchdog(tie.stem).timeout_s()
+def _start_fence(tie: Tie, definition: Definition) -> None:
+    for unit in fence_of(tie, definition).shared_units():
+        systemd.systemctl("start", "--", unit)
 
 
 def _forget_failures(tie: Tie, definition: Definition) -> None:
@@ -81,8 +81,7 @@ def _forget_failures(tie: Tie, definition: Definition) -> None:
 
 
 def _reload(tie: Tie, definition: Definition) -> None:
-    if definition.fence == Fence.WATCHDOG:
-        systemd.systemctl("start", "--", watchdog.UNIT)
+    _start_fence(tie, definition)
     if error := reloading.replace(tie):
         raise Unfit(
             f"the new line is written, but not in force: {error}",
@@ -122,7 +121,7 @@ def _untie(tie: Tie, changes: Changes) -> None:
     systemd.systemctl("daemon-reload")
     if _is_active(tie.supervisor):  # it has let go, or a start of a member has started it too
         systemd.systemctl("stop", "--", tie.supervisor)
-    _stop_owner(changes)
+    _stop_unused_fences(tie, changes)
 
 
 def check_can_let_go(tie: Tie) -> None:
@@ -166,9 +165,11 @@ def _let_go(tie: Tie) -> None:
         )
 
 
-def _stop_owner(changes: Changes) -> None:
-    if OWNER_FILE in changes.deleted and _is_active(watchdog.UNIT):
-        systemd.systemctl("stop", "--", watchdog.UNIT)
+def _stop_unused_fences(tie: Tie, changes: Changes) -> None:
+    for path in shared_files(tie):
+        unit = os.path.basename(path)
+        if path in changes.deleted and _is_active(unit):
+            systemd.systemctl("stop", "--", unit)
 
 
 def _stop_supervisor(tie: Tie, cause: str) -> None:
@@ -189,7 +190,8 @@ def _stop_supervisor(tie: Tie, cause: str) -> None:
     if left := state_of(tie).left or _end(members):
         systemd.systemctl("start", "--", tie.supervisor)
         raise blocked_error(left)
-    watchdog.Watchdog(tie.stem).disarm()  # a supervisor that was killed has left its claim
+    for fence in fences_of(tie).values():  # a supervisor that was killed has left its fence armed
+        fence.disarm()
 
 
 def _is_active(unit: str) -> bool:

@@ -1,0 +1,147 @@
+"""What polity asks of a kind of member, from `polity service add` to the proof that the member is gone."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator, Mapping
+from typing import Protocol
+
+from polity_cli.consensus.shell import shell_word
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.mounts import Mount
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stop_steps import StopSteps
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Effect, Flaw
+
+
+class Roster(Protocol):
+    """What a kind may use of `Members`."""
+
+    definition: Definition
+
+    def presence(self, name: str, state: State) -> str: ...
+
+    def processes_of(self, name: str) -> set[int]: ...
+
+    def kill(self, names: Collection[str]) -> set[str]: ...
+
+    def mount(self, name: str) -> Mount: ...
+
+
+class Kind(ABC):
+    """The rules for the unit `name`. Each method that looks at the machine may raise Unfit or OSError.
+
+    The supervisor keeps the object for a term, so it may remember what it has seen.
+    """
+
+    missing_unit_hint: str
+    missing_file_hint: str
+    """What to do if `needed_file` does not exist."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    # Admission and inspection
+
+    @abstractmethod
+    def check(self, state: State, state_dir: str) -> None:
+        """Raise BadInput if `add` must refuse the unit. A standing tie is not asked this again."""
+
+    def flaw_of_file(self, state: State) -> Flaw | None:
+        """Return why systemd has no usable file for the unit. No other flaw is sought then."""
+        word = shell_word(self.name)
+        if state["LoadState"] == "not-found" or state["Transient"] == "yes":
+            return Flaw(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
+        if state["LoadState"] == "masked":
+            return Flaw(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
+        if state["LoadState"] != "loaded":
+            return Flaw(
+                Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` says why"
+            )
+        return None
+
+    @abstractmethod
+    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+        """Yield the flaws that polity's files cannot remove. `states` has all named units."""
+
+    def revivals(self, state: State) -> Iterator[Flaw]:
+        """Yield what would start the work without systemd. A plain tie only gets a warning for that."""
+        yield from ()
+
+    @abstractmethod
+    def needed_file(self, state: State) -> str:
+        """Return the path that a start needs; "" if the start itself may provide it."""
+
+    def caveats(self, definition: Definition, state: State) -> Iterator[str]:
+        """Yield what a tie cannot do for the unit."""
+        if not definition.is_fenced and self.may_outlive_processes(state):
+            yield (
+                f"the work of {self.name} may outlive its processes. If this node is cut off and cannot end "
+                "that work in time, another node starts beside it. --fence watchdog or --fence manual "
+                "prevents that"
+            )
+
+    @abstractmethod
+    def may_outlive_processes(self, state: State) -> bool:
+        """Return whether KILL may not end the work."""
+
+    @abstractmethod
+    def is_lasting(self, state: State) -> bool:
+        """Return whether a node whose line lacks the unit would leave its work behind."""
+
+    # Files
+
+    @abstractmethod
+    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+        """Return the rest of the unit's drop-in, after the conditions in its section [Unit]."""
+
+    def other_drop_ins(self, tie: Tie, state: State) -> dict[str, str]:
+        """Return further drop-ins, by their paths in a folder of units. Each must name the permit."""
+        return {}
+
+    @abstractmethod
+    def companions(self, state: State) -> list[str]:
+        """Return the units that need the permit of this member too."""
+
+    def needed_by_supervisor(self, state: State) -> list[str]:
+        """Return the units without which the supervisor cannot tell that this one is gone."""
+        return []
+
+    # At work
+
+    @abstractmethod
+    def prepare_start(self, members: Roster) -> None:
+        """Do what must come before systemd starts the unit."""
+
+    @abstractmethod
+    def sight(self, members: Roster, state: State) -> Sight:
+        """Return what systemd's state does not tell, and note what the stop must check."""
+
+    def end_remains(self, members: Roster, state: State) -> bool:
+        """End what a crash has left. Returns whether the unit can start again."""
+        return True
+
+    # The stop
+
+    @abstractmethod
+    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+        """Return what shows that the work is still here. "" lets another node start."""
+
+    @abstractmethod
+    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+        """Take the next step towards the end of the work. Returns what is left of it."""
+
+    def is_stopping(self, state: State) -> bool:
+        """Return whether systemd works on a stop."""
+        is_queued = bool(state["Job"]) and not is_down(state)
+        return is_queued or state["ActiveState"] == "deactivating"
+
+
+def activity(name: str, state: State) -> str:
+    """Return what systemd says of a unit that is not down, or ""."""
+    return "" if is_down(state) else f"{name} is {state['ActiveState']}"
+
+
+def related(state: State, *relations: str) -> list[str]:
+    return sorted({name for relation in relations for name in systemd.names_in(state[relation])})

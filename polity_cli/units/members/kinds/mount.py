@@ -1,0 +1,171 @@
+"""A mount as a member. `members/mounts.py` deals with the kernel."""
+
+import os
+import signal
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State, is_down
+from polity_cli.system.unit_files import DROP_IN, command_line, read
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import disks
+from polity_cli.units.members.kinds.interface import Kind, Roster, activity, related
+from polity_cli.units.members.mounts import Mount, is_of_the_system
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stop_steps import StopSteps
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Effect, Flaw
+
+FSTAB = "/etc/fstab"
+DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
+"""systemd starts these for a mount even if a condition skips the mount itself."""
+_FSTAB_HINT = "give the mount a line with the option noauto in /etc/fstab, and run `systemctl daemon-reload`"
+_TERM_S = 0.5
+"""From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
+
+
+class MountKind(Kind):
+    missing_unit_hint = _FSTAB_HINT
+    missing_file_hint = "attach the disk"
+
+    # Admission and inspection
+
+    def check(self, state: State, state_dir: str) -> None:
+        point = state["Where"]
+        if not point:  # the unit is missing, which the inspection says
+            return
+        needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
+        if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
+            raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
+
+    def flaw_of_file(self, state: State) -> Flaw | None:
+        flaw = super().flaw_of_file(state)
+        if flaw is None and not state["FragmentPath"]:
+            return Flaw(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
+        return flaw
+
+    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+        state = states[self.name]
+        if state["TriggeredBy"]:
+            hint = "remove the automount, and run `systemctl daemon-reload`"
+            yield Flaw(Effect.DOUBTFUL, f"{self.name} has an automount", hint)
+        if is_mounted_with_all(state["Where"], read(FSTAB)):
+            yield Flaw(Effect.UNGUARDED, f"`mount -a` would mount {state['Where']} on a standby", _FSTAB_HINT)
+        yield from _other_mounts_of_device(self.name, states)
+
+    def needed_file(self, state: State) -> str:
+        needed = set(related(state, "Requires", "Wants")) - set(self.companions(state))
+        if any(name.endswith(".service") for name in needed) or not state["FragmentPath"]:
+            return ""
+        source = disks.source_of(state["Id"])
+        return source if source.startswith("/dev/") else ""
+
+    def may_outlive_processes(self, state: State) -> bool:
+        return True
+
+    def is_lasting(self, state: State) -> bool:
+        return True
+
+    # Files
+
+    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+        return "StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
+
+    def other_drop_ins(self, tie: Tie, state: State) -> dict[str, str]:
+        if state["SourcePath"] != FSTAB:
+            return {}
+        text = _any_disk_check(tie, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
+        return {f"systemd-fsck@.service.d/zz-polity-{self.name}.conf": text}
+
+    def companions(self, state: State) -> list[str]:
+        return [name for name in related(state, "Requires", "Wants") if name.startswith(DISK_WRITERS)]
+
+    # At work
+
+    def prepare_start(self, members: Roster) -> None:
+        members.mount(self.name)  # reads the unit now, because fstab may change before the stop
+
+    def sight(self, members: Roster, state: State) -> Sight:
+        if not is_down(state):
+            with suppress(Unfit, OSError):
+                members.mount(self.name).note_presence()
+        return Sight()
+
+    # The stop
+
+    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+        return members.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
+
+    def is_stopping(self, state: State) -> bool:
+        """A queued stop does not count: at a shutdown, it only waits for the supervisor."""
+        return state["ActiveState"] == "deactivating"
+
+    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+        left = members.presence(self.name, state)  # first, because it notes what is mounted
+        steps.ask_systemd(self.name, state)
+        if left and self.name in members.definition.mounts:
+            self._evict(members, state, steps)
+        elif left and is_down(state):  # a follower, whose users are not signalled
+            steps.attempt(self.name, "unmount", partial(members.mount(self.name).evict, signal_number=None))
+        return left
+
+    def _evict(self, members: Roster, state: State, steps: StopSteps) -> None:
+        """Free the mount by force. systemd tries first, because it stops the users in their own way."""
+        stop = steps.attempts.get((self.name, "stop"))
+        was_repeated = stop is not None and stop.number > 1
+        has_failed = is_down(state) or (was_repeated and state["Result"] != "success")
+        if has_failed or steps.is_hurried:
+            number = self._signal_for_users(steps)
+            steps.attempt(self.name, f"evict {number}", partial(members.mount(self.name).evict, number))
+
+    def _signal_for_users(self, steps: StopSteps) -> signal.Signals:
+        """Return TERM at first, and KILL once the users of the mount have had their time."""
+        if steps.is_killed:
+            return signal.SIGKILL
+        termed_s = steps.termed_s.setdefault(self.name, monotonic())
+        return signal.SIGKILL if monotonic() > termed_s + _TERM_S else signal.SIGTERM
+
+
+def is_mounted_with_all(point: str, fstab: str) -> bool:
+    """Return whether `mount -a` would mount this point. It asks no unit, and waits for no reload."""
+    for fields in map(str.split, fstab.splitlines()):
+        if len(fields) < 2 or fields[0].startswith("#"):
+            continue
+        where = os.path.normpath(fields[1].replace("\\040", " "))
+        options = fields[3].split(",") if len(fields) > 3 else []
+        if where == point and "noauto" not in options:
+            return True
+    return False
+
+
+def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator[Flaw]:
+    """Yield what a stop would unmount too, such as the other subvolumes of a btrfs."""
+    mount = Mount.of(unit)
+    points = set(mount.points_of_device())
+    tied = {name for tie in Tie.all() for name in tie.definition().mounts}
+    for name in tied - members.keys():
+        with suppress(Unfit):  # a lost unit is a flaw of its own tie
+            other = Mount.of(name)
+            if other.shares_device_with(mount):
+                points.add(other.point)
+    for point in sorted(points - {state["Where"] for state in members.values()}):
+        text = f"{point} is on {mount.device} too, which only one node may use"
+        yield Flaw(Effect.DOUBTFUL, text, "name all mounts of that device in one `polity service add`")
+
+
+def _any_disk_check(tie: Tie, mount_file: str, mount_drop_in: str) -> str:
+    """Return a drop-in for all instances of systemd-fsck@, which skips the one that a tied mount requires.
+
+    An instance is named after its device. If a boot follows an edit of fstab, polity has not seen that name.
+    """
+    test = 'test -e "$1" || test ! -e "$2" || ! grep -qsxF "Requires=$4" "$3"'
+    words = ["/bin/sh", "-c", test, "polity", tie.permit, mount_drop_in, mount_file]
+    return f"""[Service]
+# Another node may have the disk of this mount. All other disks are checked as usual.
+ExecCondition={command_line(words)} %n
+"""

@@ -1,0 +1,206 @@
+"""A service as a member. These rules also serve each follower that is no mount, such as a socket."""
+
+import re
+import signal
+from collections.abc import Iterator, Mapping
+from functools import partial
+from time import monotonic
+
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import BadInput
+from polity_cli.system import processes, systemd
+from polity_cli.system.log import logger
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import cgroup, stop_commands
+from polity_cli.units.members.kinds.interface import Kind, Roster, activity
+from polity_cli.units.members.mounts import point_of
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.states import is_dying, is_running, is_task, time_of
+from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Effect, Flaw
+
+_BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")
+_REMAINS_S = 4.0
+"""The time that the other processes of a crashed service get to end, before a restart kills them."""
+
+
+class ServiceKind(Kind):
+    missing_unit_hint = "install it. `systemctl list-unit-files` has the names"
+    missing_file_hint = "install the program"
+
+    # Admission and inspection
+
+    def check(self, state: State, state_dir: str) -> None:
+        if self.name in systemd.closure(_BEFORE_POLITY, ["After"]):
+            raise BadInput(
+                f"polity itself starts only after {self.name}", hint="name a unit that polity does not need"
+            )
+        if has_lost_its_daemon(state):
+            raise BadInput(
+                f"{self.name} is active without a process, which polity would take for a failure",
+                hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
+            )
+
+    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+        state = states[self.name]
+        if re.search(r"\bpolity(_cli)? (run|service) ", state["ExecStart"]):
+            where = f"`systemctl cat {shell_word(self.name)}` shows where"
+            hint = f"{where}. Remove a role.conf, and run `systemctl daemon-reload`"
+            yield Flaw(Effect.DOUBTFUL, f"{self.name} runs under a role already", hint)
+        if is_task(state):
+            hint = "schedule it with `polity job add` instead"
+            yield Flaw(Effect.UNFIT, f"{self.name} is a job, which ends by itself", hint)
+        if "yes" in (state["RefuseManualStart"], state["RefuseManualStop"]):
+            yield Flaw(
+                Effect.UNFIT, f"{self.name} refuses to be started or stopped", "tie the unit that starts it"
+            )
+
+    def needed_file(self, state: State) -> str:
+        if state["RootDirectory"] or state["RootImage"]:
+            return ""
+        program = re.match(r"\{ path=(/.*?) ; ", state["ExecStartPre"] or state["ExecStart"])
+        return program[1] if program else ""
+
+    def caveats(self, definition: Definition, state: State) -> Iterator[str]:
+        if state["Type"] == "oneshot" and not self._can_be_undone(state):
+            yield f"{self.name} has no ExecStop=, so nothing undoes what it has set up"
+        yield from super().caveats(definition, state)
+        if state["OnFailure"]:
+            yield f"OnFailure= of {self.name} may not run any more, because polity handles its failures"
+
+    def _can_be_undone(self, state: State) -> bool:
+        return bool(state["ExecStop"] or state["ExecStopPost"])
+
+    def may_outlive_processes(self, state: State) -> bool:
+        """With a stop command, the main process may be a mere client of the real work."""
+        return self._can_be_undone(state) and state["Type"] in ("simple", "exec", "oneshot")
+
+    def is_lasting(self, state: State) -> bool:
+        return state["Type"] == "oneshot"
+
+    # Files
+
+    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+        text = ""
+        for earlier in definition.units[: definition.units.index(self.name)]:
+            text += f"After={earlier}\n"
+        for mount in definition.mounts_before(self.name):
+            text += _need_of(mount)
+        for socket in sockets_of(state):
+            text += f"Wants={socket}\n"
+        # systemd stops a bound service before the supervisor unmounts, so one that a mount needs is unbound.
+        if self.name not in definition.before_mounts:
+            text += f"BindsTo={tie.supervisor}\nAfter={tie.supervisor}\n"
+        text += f"""StartLimitIntervalSec=0
+
+[Service]
+EnvironmentFile=-{tie.permit}
+# A unit that ends by itself waits for a restart that never comes. So polity can tell that from a stop.
+Restart={"on-failure" if state["Type"] == "oneshot" else "always"}
+RestartSec=infinity
+RestartPreventExitStatus=
+"""
+        # Since version 254, systemd lowers RestartSec= to this limit. Earlier ones would warn of the keys.
+        if state["RestartMaxDelayUSec"]:
+            text += "RestartMaxDelaySec=infinity\nRestartSteps=0\n"
+        return text
+
+    def companions(self, state: State) -> list[str]:
+        return sockets_of(state)
+
+    # At work
+
+    def prepare_start(self, members: Roster) -> None:
+        """A service needs nothing."""
+
+    def sight(self, members: Roster, state: State) -> Sight:
+        if self.name in members.definition.units and has_lost_its_daemon(state):
+            return Sight(lost=f"{self.name} has no process left")
+        return Sight()
+
+    def end_remains(self, members: Roster, state: State) -> bool:
+        if is_running(state):  # the restart runs its stop commands
+            return True
+        if is_dying(state) or members.processes_of(self.name):
+            waited_s = monotonic() - time_of(state, "ActiveExit")
+            if waited_s > _REMAINS_S:
+                members.kill([self.name])
+            # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
+            return waited_s > 2 * _REMAINS_S and not is_dying(state)
+        self._end_outside_work(state)
+        return True
+
+    def _end_outside_work(self, state: State) -> None:
+        """End what a crash has left outside of the control group. A plain service has nothing there."""
+
+    # The stop
+
+    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+        if not is_down(state):
+            return activity(self.name, state)
+        left = members.processes_of(self.name)
+        return f"{self.name} has left {processes.describe(left)}" if left else ""
+
+    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+        steps.ask_systemd(self.name, state)
+        if left := members.presence(self.name, state):
+            self._force(members, state, steps)
+            return left
+        return self._settle_debt(state, steps) if self.name.endswith(".service") else ""
+
+    def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
+        """End what systemd leaves: send TERM, and later KILL, to the processes that KillMode= has spared."""
+        if not is_down(state):
+            return
+        remains = members.processes_of(self.name)
+        if self.name not in steps.termed_s:
+            steps.termed_s[self.name] = monotonic()
+            processes.signal_all(remains, signal.SIGTERM)
+        elif remains and monotonic() > steps.termed_s[self.name] + LONGEST_RETRY_S:
+            steps.killed.add(self.name)
+            processes.signal_all(remains, signal.SIGKILL)
+
+    def _settle_debt(self, state: State, steps: StopSteps) -> str:
+        """Repeat the stop commands that have not succeeded. Returns what is still owed."""
+        debt = stop_commands.debt_of(state, is_sick=steps.is_sick, was_killed=self.name in steps.killed)
+        debt = debt or steps.debts.get(self.name)
+        if debt is None:
+            return ""
+        if self.name not in steps.debts:
+            logger.debug("%s: owes %s=, because its result is %s", self.name, debt.keys[0], state["Result"])
+        steps.debts[self.name] = debt
+        attempt = steps.attempts.get((self.name, "undo"))
+        if not steps.is_forgiven:
+            owed = f"{debt.keys[0]}= of {self.name} has not succeeded"
+            if attempt is not None and not attempt.task.done():
+                return owed
+            if attempt is None or (debt.must_succeed and attempt.task.exception()):
+                steps.attempt(self.name, "undo", partial(stop_commands.run, state, debt))
+                return owed
+        if state["Result"] != "success":  # or the next supervisor would find the same debt
+            systemd.systemctl("reset-failed", "--", self.name)
+        return ""
+
+
+def sockets_of(state: State) -> list[str]:
+    return sorted(name for name in systemd.names_in(state["TriggeredBy"]) if name.endswith(".socket"))
+
+
+def has_lost_its_daemon(state: State) -> bool:
+    """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
+    has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
+    return has_exited and not cgroup.processes_in({state["ControlGroup"]} - {""})
+
+
+def _need_of(mount: str) -> str:
+    """Return the settings that keep a service from running without a mount, but never start the mount."""
+    # PartOf= passes on a stop or a restart by systemctl, and StopPropagatedFrom= also a plain `umount`.
+    text = f"PartOf={mount}\nStopPropagatedFrom={mount}\n"
+    point = point_of(mount).replace("%", "%%")
+    if not point.isprintable():  # a condition has no escapes
+        return text
+    if point.endswith((" ", "\\")):  # systemd would strip the blank, or join the next line
+        point += "/"
+    return f"ConditionPathIsMountPoint={point}\n{text}"

@@ -1,0 +1,71 @@
+"""What one stop has tried so far, and how urgent it is. Each kind of member takes its steps through this."""
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+from time import monotonic
+from typing import NamedTuple
+
+from polity_cli.system import systemd
+from polity_cli.system.clock import backoff_s
+from polity_cli.system.log import logger
+from polity_cli.system.systemd import State, is_down
+from polity_cli.system.threads import run_in_thread
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import stop_commands
+
+_FIRST_RETRY_S = 0.1
+"""Killed processes need a moment to let go of a mount."""
+LONGEST_RETRY_S = 5.0
+"""A blocked role goes on soon after a repair."""
+
+
+class Attempt(NamedTuple):
+    task: Future[object]
+    number: int
+    retry_at_s: float
+
+
+class StopSteps:
+    """`on_done` is called at the end of each attempt. For `is_sick`, see `stop_commands.debt_of`."""
+
+    def __init__(
+        self, definition: Definition, on_done: Callable[[Future[object]], object], *, is_sick: bool
+    ) -> None:
+        self._definition = definition
+        self._on_done = on_done
+        self.is_sick = is_sick
+        self.is_hurried = False
+        self.is_killed = False
+        self.is_forgiven = False
+        self.attempts: dict[tuple[str, str], Attempt] = {}
+        """The latest, by unit and action."""
+        self.debts: dict[str, stop_commands.Debt] = {}
+        """These stay if somebody runs `systemctl reset-failed`."""
+        self.termed_s: dict[str, float] = {}
+        """When polity first sent TERM for each unit."""
+        self.killed: set[str] = set()
+        """The services that got KILL from polity."""
+
+    def ask_systemd(self, name: str, state: State) -> None:
+        """Queue a stop. This is repeated, because a start cancels a stop that still waits for other units."""
+        # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
+        if is_down(state) or state["ActiveState"] == "deactivating":
+            return
+        stop = partial(systemd.systemctl, "stop", "--no-block")
+        task = self.attempt(name, "stop", partial(stop, "--", name))
+        if task.done() and (self.is_hurried or name in self._definition.before_mounts):
+            self.attempt(name, "stop now", partial(stop, "--job-mode=ignore-dependencies", "--", name))
+
+    def attempt(self, name: str, action: str, work: Callable[[], object]) -> Future[object]:
+        """Start `work`, unless its last attempt still runs or was too recent. Returns the latest attempt."""
+        last = self.attempts.get((name, action))
+        if last is not None and not (last.task.done() and monotonic() >= last.retry_at_s):
+            return last.task
+        number = 1 if last is None else last.number + 1
+        logger.debug("%s: attempt %d of the step %r", name, number, action)
+        task = run_in_thread(f"polity {action}", work)
+        task.add_done_callback(self._on_done)
+        retry_at_s = monotonic() + backoff_s(number, _FIRST_RETRY_S, LONGEST_RETRY_S)
+        self.attempts[name, action] = Attempt(task, number, retry_at_s)
+        return task

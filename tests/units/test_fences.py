@@ -1,0 +1,59 @@
+"""The fences, through their interface."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.errors import Unfit
+from polity_cli.run.job import Bounds
+from polity_cli.system.unit_files import apply
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.fences.interface import Cover
+from polity_cli.units.fences.registry import fence_of, fences_of
+from polity_cli.units.fences.watchdog import UNIT, Watchdog, WatchdogFence
+from polity_cli.units.guards import layout
+from polity_cli.units.tie import Tie
+from tests.setup.paper_node import paper_node
+
+TIE = Tie.of("web")
+ROLE = Bounds.of_lease(10)
+
+
+def test_each_name_has_a_fence_and_only_the_manual_one_waits_for_a_person():
+    fences = fences_of(TIE)
+    assert [name for name in Fence if not fences[name].lapses] == [Fence.MANUAL]
+
+
+def test_an_unknown_fence_is_not_taken_for_none():
+    assert Definition("web", ()).fence_kind is Fence.NONE
+    with pytest.raises(Unfit, match="does not know"):
+        fence_of(TIE, Definition("web", (), fence="moat"))
+
+
+def test_a_claim_ends_so_early_that_the_reset_precedes_the_end_of_the_lock():
+    watchdog = Mock(Watchdog, claim=None)
+    fence = WatchdogFence(watchdog)
+    assert fence.armed_timeout_s() == 0
+    lock = fence.lock_bounds(ROLE, 5)
+    fence.arm(Cover(100, lock, 5))
+    (watchdog.claim,) = watchdog.arm.call_args.args
+    assert 100 + lock.grace_s <= watchdog.claim.until_s < 100 + lock.lease_s - 2 * 5
+    assert fence.armed_timeout_s() == 5
+
+
+def test_a_stop_without_a_claim_arms_nothing():
+    watchdog = Mock(Watchdog)
+    fence = WatchdogFence(watchdog)
+    fence.extend(Cover(100, ROLE, 0))
+    assert (fence.lock_bounds(ROLE, 0), watchdog.mock_calls) == (ROLE, [])
+
+
+def test_the_last_tie_removes_the_unit_of_its_fence(tmp_path):
+    with paper_node(tmp_path) as node:
+        for name in ("web", "db"):
+            node.add("service", "add", name, "--fence=watchdog")
+        assert f"Wants={UNIT}\nAfter={UNIT}\n" in (node.folder / TIE.supervisor).read_text()
+        apply(layout.plan(TIE, {}))
+        assert (node.folder / UNIT).exists()
+        apply(layout.plan(Tie.of("db"), {}))
+        assert not (node.folder / UNIT).exists()
