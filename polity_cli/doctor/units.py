@@ -8,9 +8,13 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
 from polity_cli.units.guards import inspection, neighbours
-from polity_cli.units.supervisor.bulletin import BLOCKED, UNFIT, WAS_STOPPED
+from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.tie import Tie
 from polity_cli.wire.ties import Effect
+
+_PATIENCE_S = 5.0
+"""Enough for a supervisor that is just starting, or replacing itself."""
 
 
 def check_units() -> Iterator[Finding]:
@@ -44,13 +48,17 @@ def _problems_of_supervisor(tie: Tie) -> Iterator[Finding]:
     journal = f"`journalctl -u {supervisor}` has the details"
     if stray := read(tie.stray_file):
         yield Finding("units", WARN, f"polity has found that {stray}", f"find what has started it; {journal}")
-    (state,) = systemd.show([tie.supervisor], ["MainPID", "StatusText"])
-    status = state["StatusText"]
-    if state["MainPID"] in ("", "0"):
+    try:
+        state = state_of(tie, _PATIENCE_S)
+    except Unfit as error:
+        yield Finding("units", WARN, str(error), journal)
+        return
+    record = state.record
+    if not state.is_active:
         text = f"this node does not stand by for {definition.text}"
         yield Finding("units", WARN, text, f"run `systemctl enable --now {supervisor}`")
-    elif status.startswith((BLOCKED, UNFIT)):
-        yield Finding("units", FAIL, f"{tie.stem}: {status}", journal)
-    elif status.endswith(WAS_STOPPED) and definition.services:
+    elif record.mode in (Mode.BLOCKED, Mode.UNFIT):
+        yield Finding("units", FAIL, f"{tie.stem}: {record.text}", journal)
+    elif record.mode is Mode.STOPPED and definition.services:
         start = f"systemctl start {shell_word(definition.services[0])}"
-        yield Finding("units", WARN, status, f"to stand by, run `{start}`")
+        yield Finding("units", WARN, record.text, f"to stand by, run `{start}`")

@@ -22,7 +22,7 @@ def check_node_is_spare(session: Session, deadline: Deadline) -> None:
     tenures = session.holders(deadline=deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
     supervisors = map(state_of, Tie.all())
-    if has_run or watchdog_owner.claims() or any(found.holds or found.left for found in supervisors):
+    if has_run or watchdog_owner.claims() or any(found.may_have_work for found in supervisors):
         raise StillWorking(f"nothing was tried: {session.node} still has work", hint=hint)
 
 

@@ -1,6 +1,5 @@
 """Waits for what becomes of a tie on this node, once `polity service add` has started its supervisor."""
 
-from collections.abc import Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -9,11 +8,10 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.addresses import Address
-from polity_cli.units.members.members import UNCHECKED
-from polity_cli.units.supervisor.bulletin import BLOCKED, RUNS, STANDS_BY, UNFIT
+from polity_cli.units.setup.supervisor_state import look_at
+from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.tie import Tie
 
 _LOOK_S = 0.1
@@ -38,30 +36,30 @@ def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadlin
     journal = f"`journalctl {' '.join(f'-u {shell_line([name])}' for name in names)}`"
     has_held = False
     while True:
-        supervisor, *units = systemd.show(names, ["StatusText", "ActiveState", "SubState"])
-        status = supervisor["StatusText"]
-        holds = status.startswith(RUNS)
-        if holds and _are_all_here(definition, units):
-            return Result(Outcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}")
-        if (has_held and not holds) or supervisor["SubState"] in ("auto-restart", "failed", "dead"):
-            raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
-        if status.startswith(STANDS_BY):
-            return Result(Outcome.STANDING_BY, f"{node} is {status}")
-        if status.startswith(UNFIT):
-            hint = "the node stands by as soon as that is corrected"
-            raise Unfit(f"{tied}, but {node} {status}", hint=hint)
-        if _is_blocked(status) or not deadline.left_s() or stop.wait(_LOOK_S):
-            why = "is still starting" if holds or not status else f"does not run yet; polity says: {status}"
-            return Result(Outcome.WAITING, f"{tied}, and {why}. {journal} shows the progress")
-        has_held = has_held or holds
+        why = "is still starting"
+        if supervisor := look_at(tie):
+            record = supervisor.record
+            if supervisor.holds and _are_all_here(definition):
+                return Result(Outcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}")
+            if (has_held and not supervisor.holds) or not supervisor.is_active:
+                raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
+            if record.mode is Mode.STANDING_BY and record.is_waiting:
+                return Result(Outcome.STANDING_BY, f"{node} is {record.text}")
+            if record.mode is Mode.UNFIT:
+                hint = "the node stands by as soon as that is corrected"
+                raise Unfit(f"{tied}, but {node} {record.text}", hint=hint)
+            if record.text and not supervisor.holds:
+                why = f"does not run yet; polity says: {record.text}"
+            if record.left and not record.is_unchecked:  # a first look may only be slow
+                break
+            has_held = supervisor.holds
+        if not deadline.left_s() or stop.wait(_LOOK_S):
+            break
+    return Result(Outcome.WAITING, f"{tied}, and {why}. {journal} shows the progress")
 
 
-def _are_all_here(definition: Definition, units: Sequence[State]) -> bool:
+def _are_all_here(definition: Definition) -> bool:
+    units = systemd.show(definition.units, ["ActiveState"]) if definition.units else []
     if any(unit["ActiveState"] != "active" for unit in units):
         return False
     return all(Address(text).present() for text in definition.addresses)
-
-
-def _is_blocked(status: str) -> bool:
-    """Return whether the supervisor has seen a member that it cannot end. A first look may only be slow."""
-    return status.startswith(BLOCKED) and UNCHECKED not in status

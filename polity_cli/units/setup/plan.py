@@ -8,7 +8,7 @@ from typing import NamedTuple
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
-from polity_cli.units.supervisor import adoption, control, line_change
+from polity_cli.units.supervisor import adoption, line_change
 from polity_cli.units.tie import Line, Tie
 
 
@@ -63,7 +63,7 @@ def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Seq
     if old == line == Line.of(tie.command()):
         return Plan(Way.KEEP, running)
     supervisor.check_unblocked()
-    if cause := _why_renew(tie, old, line):
+    if cause := _why_renew(supervisor, line):
         way = Way.RENEW
     else:
         way = Way.RELOAD
@@ -73,8 +73,8 @@ def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Seq
     return Plan(way, running, cause, supervisor.holds)
 
 
-def _why_renew(tie: Tie, old: Line, new: Line) -> str:
+def _why_renew(supervisor: SupervisorState, new: Line) -> str:
     """Return why the supervisor cannot replace itself for the new line, or ""."""
-    if cause := line_change.new_identity(old, new):
+    if cause := line_change.new_identity(supervisor.line, new):
         return cause
-    return "" if control.takes_orders(tie) else "its supervisor is of an earlier version"
+    return "" if supervisor.takes_orders else "its supervisor is of an earlier version"

@@ -65,7 +65,7 @@ def replace(tie: Tie) -> str:
     try:
         return control.order(tie, Verb.RELOAD, Deadline(LIMIT_S))
     except TimeoutError:
-        return f"the supervisor will replace itself later, and says: {state_of(tie).status}"
+        return f"the supervisor will replace itself later, and says: {state_of(tie).record.text}"
 
 
 def _refresh_files(tie: Tie) -> None:
@@ -81,7 +81,7 @@ def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
         return Reloaded(tie, Result.NOT_RUNNING)
     if supervisor.left:
         return Reloaded(tie, Result.FAILED, f"it is blocked: {supervisor.left}")
-    if control.takes_orders(tie):
+    if supervisor.takes_orders:
         error = replace(tie)
         return Reloaded(tie, Result.FAILED if error else Result.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):

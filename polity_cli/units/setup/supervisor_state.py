@@ -1,79 +1,126 @@
-"""What a command can see of a supervisor on its own machine, whichever version that supervisor has."""
+"""What a command can learn of a supervisor on its own machine, whichever version that supervisor has."""
 
-import re
+from contextlib import closing
 from time import sleep
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
-from polity_cli.errors import Unfit
+from polity_cli.client.client import Client
+from polity_cli.client.seats import seat_names
+from polity_cli.config.settings import Settings, load
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import PolityError, Unfit
 from polity_cli.run import pins
+from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State, is_down
 from polity_cli.system.unit_files import read
+from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
-from polity_cli.units.supervisor.bulletin import BLOCKED, HAS_LET_GO, PINNED, RUNS, STANDS_BY, UNFIT
+from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.tie import Line, Tie
+from polity_cli.wire.report import HUNG_S
 
 _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
 _START_S = 60.0
 """Even on an emulated machine, Python has started by then."""
 _LOOK_S = 0.1
+"""Each look costs a process."""
 
 
 class SupervisorState(NamedTuple):
     """`line` is the one in force, which differs from the unit's file after a reload that has failed."""
 
     is_active: bool
-    status: str
+    record: Record
     line: Line
+    takes_orders: bool = False
 
     @property
     def holds(self) -> bool:
-        return self.is_active and self.status.startswith(RUNS)
+        return self.record.mode in (Mode.RUNNING, Mode.PINNED)
+
+    @property
+    def may_have_work(self) -> bool:
+        return self.holds or self.record.mode in (Mode.ADOPTING, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
 
     @property
     def is_idle(self) -> bool:
         """Whether the supervisor has no work, and would stand by after a restart as it does now."""
-        return self.status.startswith((STANDS_BY, UNFIT))
+        return self.record.mode in (Mode.STANDING_BY, Mode.UNFIT)
 
     @property
     def has_let_go(self) -> bool:
-        return self.is_active and self.status.startswith(HAS_LET_GO)
+        return self.record.mode is Mode.LET_GO
 
     @property
     def seat(self) -> int:
         """The number of the seat that it holds, or else 1."""
-        found = re.search(r" for (.*) \(term \d+\)", self.status)
-        if not (self.holds and found) or found[1] == self.line.value("role"):
-            return 1
-        return split_seat(found[1])[1]
+        return self.record.seat if self.holds else 1
 
     @property
     def left(self) -> str:
-        """What the supervisor cannot end, or ""."""
-        return self.status.partition(": ")[2] if self.status.startswith(BLOCKED) else ""
+        """What the supervisor cannot end, or could not before its own end; or ""."""
+        return self.record.left
 
     def check_unblocked(self) -> None:
         if self.is_active and self.left:
             raise blocked_error(self.left)
 
     def check_unpinned(self) -> None:
-        if self.holds and self.status.endswith(PINNED):
-            raise pins.refusal(str(self.line.value("role")), pins.Pin("this node"))
+        """Raise Pinned if the voters have pinned the work here. Without a quorum, the record decides."""
+        role = self.line.value("role")
+        if role is None or not self.is_active:
+            return
+        try:
+            pin = _pin_to_this_node(role, self.line)
+        except PolityError:
+            pin = pins.Pin("this node") if self.record.mode is Mode.PINNED else None
+        if pin is not None:
+            raise pins.refusal(role, pin)
 
 
-def state_of(tie: Tie) -> SupervisorState:
-    """Look at a supervisor, and wait for one whose program is just starting. Raises Unfit."""
-    patience = Deadline(_START_S)
-    while True:
-        (unit,) = systemd.show([tie.supervisor], _PROPERTIES)
-        is_active = not is_down(unit) and unit["SubState"] != "auto-restart"
-        if not is_active or unit["StatusText"] or control.takes_orders(tie) or not patience.left_s():
-            break
+def state_of(tie: Tie, limit_s: float = _START_S) -> SupervisorState:
+    """Ask a supervisor what it does, and wait for one that cannot say that yet. Raises Unfit."""
+    patience = Deadline(limit_s)
+    while (state := look_at(tie)) is None:
+        if not patience.left_s():
+            raise Unfit(
+                f"{tie.supervisor} does not answer",
+                hint=f"see `systemctl status {shell_word(tie.supervisor)}`, and run this command again",
+            )
         sleep(_LOOK_S)
-    has_ended_well = not is_active and unit["ExecMainStatus"] == "0"
-    return SupervisorState(is_active, "" if has_ended_well else unit["StatusText"], _line_of(tie, unit))
+    return state
+
+
+def look_at(tie: Tie) -> SupervisorState | None:
+    """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
+    (unit,) = systemd.show([tie.supervisor], _PROPERTIES)
+    line = _line_of(tie, unit)
+    if is_down(unit) or unit["SubState"].startswith("auto-restart"):
+        return SupervisorState(False, _record_after_end(tie, unit), line)
+    if unit["MainPID"] == "0":
+        return None
+    takes_orders = control.takes_orders(tie)  # first, because a supervisor opens that socket last
+    try:
+        return SupervisorState(True, control.ask(tie), line, takes_orders=True)
+    except FileNotFoundError:
+        is_earlier = takes_orders or bool(unit["StatusText"])
+    except ConnectionRefusedError:  # the program has just replaced itself, perhaps by an earlier release
+        is_earlier = takes_orders and control.takes_orders(tie)
+    except (OSError, ValueError):
+        return None
+    if is_earlier and (record := earlier_supervisors.record_in(unit["StatusText"], line.value("role"))):
+        return SupervisorState(True, record, line, takes_orders)
+    return None
+
+
+def _record_after_end(tie: Tie, unit: State) -> Record:
+    if unit["ExecMainStatus"] != "0":
+        last = control.last_block(tie) or earlier_supervisors.record_in(unit["StatusText"], None)
+        if last is not None and last.left:
+            return last
+    return Record(Mode.ENDED)
 
 
 def _line_of(tie: Tie, unit: State) -> Line:
@@ -81,6 +128,29 @@ def _line_of(tie: Tie, unit: State) -> Line:
     written = Line.of(tie.command())
     running = Line.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
     return running._replace(program=written.program) if running.program else written
+
+
+def _pin_to_this_node(role: str, line: Line) -> pins.Pin | None:
+    """Ask the voters of the supervisor with this line about each of its seats. Raises PolityError."""
+    with closing(Client(_settings_of(line))) as client:
+        client.avoid_hung_disk(HUNG_S)
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        with client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            for seat in seat_names(session, role, int(line.value("max") or 1), deadline):
+                pin = pins.pin_of(session, seat, deadline)
+                if pin is not None and pin.node == session.node:
+                    return pin
+    return None
+
+
+def _settings_of(line: Line) -> Settings:
+    return load(
+        rpc_addr=line.value("rpc-addr"),
+        rpc_auth_file=line.value("rpc-auth-file"),
+        state_dir=line.value("state-dir"),
+        namespace=line.value("namespace"),
+        config=line.value("config"),
+    )
 
 
 def blocked_error(left: str) -> Unfit:

@@ -26,7 +26,8 @@ class Block(NamedTuple):
 def find(session: Session, role: str, deadline: Deadline) -> Block:
     """Return what blocks a role or a seat. Raises PolityError."""
     lock = work_lock.blocking(session, role, deadline)
-    tie = _blocked_tie(split_seat(role)[0])
+    is_elsewhere = lock is not None and lock.holder != session.node
+    tie = None if is_elsewhere else _blocked_tie(split_seat(role)[0])
     if lock is not None:
         return Block(lock.holder, lock, tie)
     return Block(session.node if tie else None, None, tie)

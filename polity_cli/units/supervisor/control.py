@@ -1,11 +1,15 @@
-"""The socket by which root gives orders to a supervisor on the same machine.
+"""The two sockets by which commands reach a supervisor on the same machine.
 
-An order is one word. The answer is `ok`, or else says what has failed. Supervisors of earlier versions have
-no such socket, whereas a signal would end them and their work.
+On `control`, root gives orders. An order is one word. The answer is `ok`, or else says what has failed. A
+signal would not do, because it ends a supervisor that is too old for orders, and its work.
+
+On `record`, any user gets the latest `Record`, also while an order is pending. The supervisor reads nothing
+there, and tells no more than `systemctl status` does.
 """
 
 import os
 import socket
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import StrEnum
@@ -20,13 +24,17 @@ from polity_cli.system.unit_files import read
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import Inheritance
 from polity_cli.units.supervisor.orders import LetGo, Orders, Replace
-from polity_cli.units.supervisor.record import Record
+from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.tie import Line, Tie
 
-_NAME = "control"
+_ORDERS = "control"
+_RECORD = "record"
 _OK = "ok"
 _LONGEST_MESSAGE = 4096
+_LONGEST_RECORD = 1 << 18
+_ANSWER_S = 2.0
+"""A thread of its own sends the record, so only a process that is frozen or starved takes longer."""
 _RETRY_S = 0.1
 """Nothing listens while a supervisor is being replaced."""
 
@@ -47,20 +55,22 @@ class Control:
         self._inherited = inherited
         self._caller: int | None = None
         self._record: Record | None = None
+        self._has_record = threading.Event()
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
         """Take orders from now on. Raises OSError."""
-        listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with _socket_path(self._tie) as path:
-            listener.bind(f"{path}.new")
-            os.chmod(f"{path}.new", 0o600)
-            listener.listen()
-            os.replace(f"{path}.new", path)
-        start_thread("polity control", self._serve, listener, on_reload_error)
+        start_thread("polity control", self._serve, _listen(self._tie, _ORDERS, 0o600), on_reload_error)
 
     def publish(self, record: Record) -> None:
-        """Answer commands with this record from now on. Never blocks."""
+        """Answer commands with this record from now on. Waits for no command, and for no disk."""
+        is_news = self._record is None or record.left != self._record.left
+        if is_news and record.mode is not Mode.ENDED:
+            _note_block(self._tie, record)
+        if self._record is None:
+            with suppress(FileNotFoundError):
+                start_thread("polity record", self._serve_record, _listen(self._tie, _RECORD, 0o666))
         self._record = record
+        self._has_record.set()
 
     def execute(self, order: Replace, inheritance: Inheritance, report: int | None) -> None:
         """Replace this program. Returns only after a failure, which ends the order."""
@@ -87,6 +97,14 @@ class Control:
         if self._inherited.caller is not None:
             with suppress(OSError), socket.socket(fileno=self._inherited.caller) as caller:
                 caller.send(_OK.encode())
+
+    def _serve_record(self, listener: socket.socket) -> None:
+        self._has_record.wait()
+        while True:
+            caller, _ = listener.accept()
+            assert self._record is not None
+            with caller, suppress(OSError):
+                caller.send(self._record.encode(), socket.MSG_DONTWAIT)
 
     def _serve(self, listener: socket.socket, on_reload_error: Callable[[str], object]) -> None:
         while True:
@@ -136,21 +154,51 @@ def _cause_file(tie: Tie) -> str:
     return f"{tie.runtime_folder}/stop-cause"
 
 
+def _note_block(tie: Tie, record: Record) -> None:
+    """Keep the record of a blocked stop for the time after this process, or remove it."""
+    with suppress(OSError):
+        if record.left:
+            files.replace(_block_file(tie), record.encode(), 0o644)
+        else:
+            os.unlink(_block_file(tie))
+
+
+def last_block(tie: Tie) -> Record | None:
+    """Return the record of a supervisor that was blocked when it ended."""
+    text = read(_block_file(tie))
+    return Record.decode(text.encode()) if text else None
+
+
+def _block_file(tie: Tie) -> str:
+    """Return a path beside the supervisor's folder, which systemd removes. No unit has a comma."""
+    return f"{tie.runtime_folder},blocked"
+
+
+def ask(tie: Tie) -> Record:
+    """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
+    with _connection(tie, _RECORD, _ANSWER_S) as line:
+        return Record.decode(line.recv(_LONGEST_RECORD))
+
+
 def takes_orders(tie: Tie) -> bool:
-    """Whether the supervisor has a socket. It opens that before it shows its first status."""
-    return os.path.exists(f"{tie.runtime_folder}/{_NAME}")
+    """Whether a supervisor listens for orders now. The socket's file outlasts the program that made it."""
+    try:
+        with _connection(tie, _ORDERS, _ANSWER_S):
+            return True
+    except (BlockingIOError, PermissionError):  # its queue is full, or only root could find out
+        return True
+    except OSError:
+        return False
 
 
 def order(tie: Tie, verb: Verb, deadline: Deadline) -> str:
     """Return why the order has failed, or "". Raises TimeoutError, and the order then stands."""
     while left_s := deadline.left_s():
         try:
-            with _socket_path(tie) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
-                line.settimeout(left_s)
-                line.connect(path)
+            with _connection(tie, _ORDERS, left_s) as line:
                 line.send(verb.encode())
                 answer = line.recv(_LONGEST_MESSAGE).decode(errors="replace")
-        except ConnectionError:
+        except (ConnectionError, BlockingIOError):
             sleep(_RETRY_S)
         except FileNotFoundError:
             return "the supervisor has ended"
@@ -159,11 +207,29 @@ def order(tie: Tie, verb: Verb, deadline: Deadline) -> str:
     raise TimeoutError
 
 
+def _listen(tie: Tie, name: str, mode: int) -> socket.socket:
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with _socket_path(tie, name) as path:
+        listener.bind(f"{path}.new")
+        os.chmod(f"{path}.new", mode)
+        listener.listen()
+        os.replace(f"{path}.new", path)
+    return listener
+
+
 @contextmanager
-def _socket_path(tie: Tie) -> Iterator[str]:
+def _connection(tie: Tie, name: str, limit_s: float) -> Iterator[socket.socket]:
+    with _socket_path(tie, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
+        line.settimeout(limit_s)
+        line.connect(path)
+        yield line
+
+
+@contextmanager
+def _socket_path(tie: Tie, name: str) -> Iterator[str]:
     """Yield a short path, because the name of a unit may not fit into the address of a socket."""
     folder = os.open(tie.runtime_folder, os.O_PATH)
     try:
-        yield f"/proc/self/fd/{folder}/{_NAME}"
+        yield f"/proc/self/fd/{folder}/{name}"
     finally:
         os.close(folder)

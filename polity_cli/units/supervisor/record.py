@@ -1,5 +1,6 @@
 """The states of a supervisor, and the record in which it tells commands on its node what it does."""
 
+import json
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -35,7 +36,8 @@ class Mode(StrEnum):
 
 
 class Record(NamedTuple):
-    mode: Mode
+    mode: Mode | None
+    """None if a supervisor of another version is in a state that has no name here."""
     text: str = ""
     """The line of `systemctl status`. It is for people only."""
     seat: int = 1
@@ -45,3 +47,14 @@ class Record(NamedTuple):
     """What a blocked stop has left."""
     is_unchecked: bool = False
     """Whether `left` only says that something does not answer."""
+
+    def encode(self) -> bytes:
+        return json.dumps(self._asdict()).encode()
+
+    @staticmethod
+    def decode(data: bytes) -> "Record":
+        """Undo `encode` of any version, and ignore the keys that this one lacks. Raises ValueError."""
+        fields = json.loads(data)
+        known = {name: fields[name] for name in Record._field_defaults if name in fields}
+        mode = next((mode for mode in Mode if mode == fields.get("mode")), None)
+        return Record(mode, **known)
