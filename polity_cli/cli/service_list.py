@@ -90,7 +90,7 @@ def _own_ties() -> list[WorkReport]:
 def _remark(session: Session, entry: _Entry, deadline: Deadline) -> str:
     """Return what holds the work back although the node's report does not say so, or ""."""
     node, work, _ = entry
-    if work.phase == Phase.STARTING and (other := blocking_node(session, work.seat, node, deadline)):
+    if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
         return f" (waits for the work on {other} to stop)"
     with suppress(PolityError):
         if seems_drained(session, node) and is_drained(session, node, deadline.within(ANSWER_S)):
@@ -113,6 +113,10 @@ def _row(entry: _Entry, remark: str) -> tuple[str, ...]:
 
 def _state(entry: _Entry) -> str:
     phase = entry.work.phase
+    if entry.work.without_mount:
+        return "without its mount, pinned" if entry.work.is_pinned else "without its mount"
+    if entry.work.is_down:
+        return "stopped, pinned"
     if entry.work.is_pinned:
         return "up, pinned" if phase == Phase.UP else "not up, pinned"
     if phase == Phase.STANDBY and entry.why_unfit:
@@ -132,6 +136,6 @@ def _data(entry: _Entry) -> dict[str, object]:
         "lease": work.lease_s or None,
         "fence": work.fence or None,
         "prefer": work.prefer or None,
-        "phase": work.phase or None,
+        "phase": Phase.STOPPED if work.is_down and not work.without_mount else work.phase or None,
         "unfit": why,
     }

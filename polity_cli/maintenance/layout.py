@@ -162,7 +162,7 @@ class Layout:
         for work in self._work_on(role, node):
             if work.seat == seat and work.phase == Phase.UP:
                 return work.phase_s < STEADY_S
-            if work.seat == seat and work.phase == Phase.STARTING:
+            if work.seat == seat and work.is_starting:
                 return work.phase_s < LONGEST_START_S
         # A standby that has just been given the role has not said so yet.
         return any(work.phase == Phase.STANDBY for work in self._work_on(role, node))

@@ -179,6 +179,10 @@ def _has_no_flaw(work: WorkReport) -> bool:
 
 def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
     """Return why `work` on `node` may yet need the standby `here`, as a phrase about the service; or ""."""
+    if work.without_mount:
+        return "runs without its mount"
+    if work.is_down:
+        return "is stopped"
     if work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S):
         return "is starting"
     is_down = work.role in tenures and tenures[work.role].holder in (None, node)

@@ -50,8 +50,8 @@ def find_row(work: Work, role: str | None) -> Service | ScheduledJob | None:
 
 
 def is_unsettled(work: Work, role: str) -> bool:
-    """Whether a role has an error or is starting, so that it is too early for good news."""
+    """Whether a role has an error or is not up yet, so that it is too early for good news."""
     if any(problem.role == role and problem.level is Level.ERROR for problem in work.problems):
         return True
     row = find_row(work, role)
-    return row is not None and row.state == ServiceState.STARTING
+    return row is not None and row.state in (ServiceState.STARTING, ServiceState.STOPPED)

@@ -80,7 +80,8 @@ def _down(case: ServiceCase) -> Iterator[Problem]:
 
 def _no_standby(case: ServiceCase) -> Iterator[Problem]:
     facts = case.facts
-    if not case.working or case.state not in (ServiceState.RUNNING, ServiceState.STARTING):
+    in_place = ServiceState.RUNNING, ServiceState.STARTING, ServiceState.STOPPED
+    if not case.working or case.state not in in_place:
         return
     if facts.waiting is None or facts.waiting:
         return
@@ -133,7 +134,7 @@ def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
         return
     role = case.facts.role
     for node, work, *_ in case.facts.reported:
-        if work.phase != Phase.STARTING or work.is_pinned:
+        if not work.is_starting or work.is_pinned:
             continue
         hint = f"if it takes longer than usual, see {_where_output_is(work)} on {node}"
         if work.phase_s >= LONGEST_START_S:

@@ -1,8 +1,8 @@
-"""The part of `judge.py` for pins, restarts in place, and supervisors that have missed an upgrade."""
+"""The part of `judge.py` for pins, missing mounts, restarts in place, and outdated supervisors."""
 
 from collections.abc import Iterator, Mapping
 
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import FORGOTTEN_H, Level, Problem, RoleFacts, SeatFacts
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
@@ -27,11 +27,12 @@ def _as_pinned(facts: RoleFacts, seat: SeatFacts) -> SeatFacts:
 
 
 def judge_supervisors(facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
-    """Yield the warnings about the pins of a service, and about its supervisor on each node."""
+    """Yield the problems with the pins of a service, and with its supervisor on each node."""
     for seat in facts.seats:
         yield from _long_pin(facts.role, seat, now_s)
     for node, work, *_ in facts.reported:
         if work.origin == Origin.TIE and work.is_running:
+            yield from _without_mount(node, work)
             yield from _down_under_pin(node, work)
             yield from _restarts(node, work)
             yield from _old_code(node, work, reports[node])
@@ -52,9 +53,26 @@ def _long_pin(role: str, seat: SeatFacts, now_s: float) -> Iterator[Problem]:
     yield Problem(Level.WARNING, ProblemKind.LONG_PIN, role, text, hint, pin.node)
 
 
+def _without_mount(node: str, work: WorkReport) -> Iterator[Problem]:
+    if len(work.without_mount) < 2:
+        return
+    service, mount, *_ = work.without_mount
+    # Later members may lack the mount too. The mount itself must go if it hides the service's files.
+    units = work.members[work.members.index(mount) :] if mount in work.members else (mount, service)
+    stop = shell_line(["systemctl", "stop", *reversed(units)])
+    pin = "" if work.is_pinned else f"`polity pin {shell_word(work.role)}`, and then "
+    text = f"{service} of {work.role} runs on {node} without {mount}, so it may write to the wrong disk"
+    hint = (
+        f"run {pin}`{stop}` on {node}. Save what it wrote below the mount point, which the mount will hide. "
+        f"Only then run `polity unpin {shell_word(work.role)}`"
+    )
+    yield Problem(Level.ERROR, ProblemKind.WITHOUT_MOUNT, work.role, text, hint, node)
+
+
 def _down_under_pin(node: str, work: WorkReport) -> Iterator[Problem]:
-    if work.is_pinned and work.phase != Phase.UP:
-        text = f"{work.role} is not up on {node}, and polity starts nothing while it is pinned"
+    if work.is_pinned and work.phase != Phase.UP and not work.without_mount:
+        state = "stopped" if work.is_down else "not up"
+        text = f"{work.role} is {state} on {node}, and polity starts nothing while it is pinned"
         hint = f"when the maintenance is over, `polity unpin {shell_word(work.role)}` starts it"
         yield Problem(Level.WARNING, ProblemKind.PINNED_DOWN, work.role, text, hint, node)
 

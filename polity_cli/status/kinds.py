@@ -25,6 +25,7 @@ class ProblemKind(StrEnum):
     NO_STANDBY = "no_standby"
     VACANT_SEAT = "vacant_seat"
     STRAY = "stray"
+    WITHOUT_MOUNT = "without_mount"
     NOT_UP = "not_up"
     SLOW_START = "slow_start"
     FLAPPING = "flapping"

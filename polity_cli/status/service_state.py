@@ -2,7 +2,7 @@
 
 from polity_cli.status.crashes import is_between_tries, recent_crashes
 from polity_cli.status.work import HAND_OVER_S, RoleFacts, SeatFacts, ServiceState
-from polity_cli.wire.report import LONGEST_START_S, Phase
+from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
 
 
 class ServiceCase:
@@ -19,7 +19,7 @@ class ServiceCase:
         self.unfinished = [seat for seat in self.vacant if seat.tenure.exit_code != 0]
         crashes_by_seat = [recent_crashes(seat, facts.waiting or (), now_s) for seat in facts.seats]
         self.crashes = max(crashes_by_seat, key=len)
-        self._phases = {self._phase(seat) for seat in self.working}
+        self._reports = [self._report_of(seat) for seat in self.working]
         self.state = self._state()
 
     @property
@@ -30,9 +30,10 @@ class ServiceCase:
     @property
     def is_up(self) -> bool | None:
         """Whether a holder has seen the service up. None if a holder reports nothing."""
-        if Phase.UP in self._phases:
+        phases = {work.phase for work in self._reports}
+        if Phase.UP in phases:
             return True
-        if "" in self._phases:
+        if "" in phases:
             return None
         return False
 
@@ -46,8 +47,9 @@ class ServiceCase:
             return ServiceState.PAUSED
         if self._is_crashing():
             return ServiceState.CRASHING
-        if self._phases == {Phase.STARTING}:
-            return ServiceState.STARTING
+        if self.working and all(map(_is_not_at_work, self._reports)):
+            is_starting = any(work.is_starting for work in self._reports)
+            return ServiceState.STARTING if is_starting else ServiceState.STOPPED
         if self.working:
             return ServiceState.RUNNING
         if self._is_changing_hands():
@@ -78,16 +80,21 @@ class ServiceCase:
         limit_s = LONGEST_START_S if Phase.STOPPING in phases else HAND_OVER_S
         return seat.age_s(self.now_s) >= limit_s
 
-    def _phase(self, seat: SeatFacts) -> str:
-        """Return the phase that the holder reports for this term, or "" if that is unknown."""
+    def _report_of(self, seat: SeatFacts) -> WorkReport:
+        """Return what the holder reports for this term. The phase is "" if that is unknown."""
         on_holder = [found.work for found in self.facts.reported if found.node == seat.tenure.holder]
         runs = [work for work in on_holder if work.is_running]
         for work in runs:
             if work.seat == seat.name and work.term == seat.tenure.term:
-                return work.phase
+                return work
         if not runs:
-            return ""
+            return WorkReport()
         # A run that reports may stand by beside a holder of an earlier version, which does not report.
         if seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
-            return ""
-        return Phase.STARTING
+            return WorkReport()
+        return WorkReport(phase=Phase.STARTING)
+
+
+def _is_not_at_work(work: WorkReport) -> bool:
+    """Whether a holder's service is starting or stopped. Without its mount it runs, but is not up."""
+    return work.phase == Phase.STARTING and not work.without_mount

@@ -124,6 +124,8 @@ class ServiceState(StrEnum):
     RUNNING = "running"
     STARTING = "starting"
     """The work is not up yet, or the role is just changing hands."""
+    STOPPED = "stopped"
+    """The service is pinned, a member is down, and nothing is starting."""
     FINISHED = "finished"
     """The command has ended by itself with 0."""
     PAUSED = "paused"
@@ -199,8 +201,11 @@ class Service(_Service):
     pin: "Maintenance | None" = None
 
     def data(self) -> dict[str, object]:
+        is_stopped = self.state == ServiceState.STOPPED
         return self._asdict() | {
-            "state": str(self.state),
+            # Scripts rely on the values that `state` had in earlier releases.
+            "state": str(ServiceState.STARTING if is_stopped else self.state),
+            "is_stopped": is_stopped,
             "is_up": self.is_up,
             "members": list(self.members),
             "restarts": self.restarts,
@@ -272,11 +277,11 @@ class Work(NamedTuple):
         return "; ".join([*self._what_is_done(), *self._special_states(), *self._warnings()])
 
     def _what_is_done(self) -> Iterator[str]:
-        not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING
+        not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING, ServiceState.STOPPED
         services = sum(service.state not in not_at_work for service in self.services)
         jobs = sum(job.state != JobState.PAUSED for job in self.jobs)
         counts = [_counted(count, noun) for count, noun in ((services, "service"), (jobs, "job")) if count]
-        is_some_work_waiting = self.paused or self._starting()
+        is_some_work_waiting = self.paused or self._roles_in(ServiceState.STARTING, ServiceState.STOPPED)
         if counts and is_some_work_waiting:
             yield f"All other work is being done: {' and '.join(counts)}"
         elif counts:
@@ -284,12 +289,13 @@ class Work(NamedTuple):
         elif not is_some_work_waiting:
             yield "No service or job is known"
 
-    def _starting(self) -> list[str]:
-        return [service.role for service in self.services if service.state == ServiceState.STARTING]
+    def _roles_in(self, *states: ServiceState) -> list[str]:
+        return [service.role for service in self.services if service.state in states]
 
     def _special_states(self) -> Iterator[str]:
         names_by_state = {
-            "starting": self._starting(),
+            "starting": self._roles_in(ServiceState.STARTING),
+            "stopped": self._roles_in(ServiceState.STOPPED),
             "paused": [pause.name for pause in self.paused],
             "pinned": [pin.name for pin in self.pinned],
             "drained": [drain.name for drain in self.drained],

@@ -155,6 +155,11 @@ class WorkReport(NamedTuple):
         return self.phase not in ("", Phase.ENDED)
 
     @property
+    def is_starting(self) -> bool:
+        """Whether the service is on its way up, and needs no person for that."""
+        return self.phase == Phase.STARTING and not (self.is_down or self.without_mount)
+
+    @property
     def has_withdrawn(self) -> bool:
         """Whether its run has ended or was stopped, so that it does not stand by, whatever the queue says."""
         return self.phase in (Phase.ENDED, Phase.STOPPED)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.cli import service_list
 from polity_cli.http.metrics import _work
 from polity_cli.run.pins import Pin
 from tests.status.facts import NOW, held, service
@@ -9,6 +10,13 @@ from tests.status.test_evidence import TIE, UP, judged, kinds, node
 
 PIN = Pin("db1", "new switch", NOW - 60)
 PINNED = UP._replace(is_pinned=True)
+STOPPED = PINNED._replace(phase="starting", phase_s=900, is_down=True)
+UNMOUNTED = UP._replace(
+    phase="starting",
+    phase_s=900,
+    members=("10.0.0.9/24", "volume.service", "srv-a\\x2db.mount", "db.service", "web.service"),
+    without_mount=("db.service", "srv-a\\x2db.mount"),
+)
 
 
 @pytest.mark.parametrize(
@@ -39,3 +47,28 @@ def test_a_pin_shows_with_its_reason():
     assert work.headline.endswith("web is pinned")
     (metric,) = (found for found in _work(work.data()) if "pinned" in found.name)
     assert metric.samples[0][1:3] == ({"role": "web", "reason": "new switch"}, PIN.since)
+
+
+def test_a_pinned_service_that_is_stopped_shows_as_stopped():
+    work = judged([service(held("db1"), pin=PIN)], node(STOPPED), node(TIE))
+    (row,) = work.services
+    assert (row.state, row.is_up, kinds(work)) == ("stopped", False, ["pinned_down"])
+    assert work.headline == "web is stopped; web is pinned; 1 warning about web"
+    assert (row.data()["state"], row.data()["is_stopped"]) == ("starting", True)
+    assert service_list._state(service_list._Entry("db1", STOPPED, "")) == "stopped, pinned"
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_service_without_its_mount_is_an_error_and_nothing_else(is_pinned):
+    holder = node(UNMOUNTED._replace(is_pinned=is_pinned, is_down=is_pinned))
+    standby = node(TIE._replace(members=UNMOUNTED.members))
+    work = judged([service(held("db1"), pin=PIN if is_pinned else None)], holder, standby)
+    (problem,) = work.problems
+    assert (problem.level, problem.kind, problem.node) == ("error", "without_mount", "db1")
+    assert (work.services[0].state, work.services[0].is_up) == ("running", False)
+    steps = [
+        "polity pin web",
+        r"systemctl stop web.service db.service 'srv-a\x2db.mount'",
+        "polity unpin web",
+    ]
+    assert problem.hint.split("`")[1::2] == (steps[1:] if is_pinned else steps)

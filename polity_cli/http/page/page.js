@@ -241,7 +241,7 @@ function tableRow(id, { role, causes = [], seats }, cells) {
 
 const isHeld = (seat) => ![null, PAUSED].includes(seat.holder);
 const holderOf = (seat) => [named(seat.holder), ...address(seat.address), seat.needsHelp && make("span", "accent", trouble(seat))];
-const stateOf = (work) => line(work.hasError ? "accent" : "", STATES[work.state] ?? work.state);
+const stateOf = (work) => line(work.hasError ? "accent" : "", work.is_stopped ? "stopped" : STATES[work.state] ?? work.state);
 
 function serviceRow(service) {
   const held = service.seats.filter(isHeld);
