@@ -18,7 +18,7 @@ time. A duration of `inf` hangs until the unit's time-out.
 - `Mount`: `is_busy`, `is_mounted`, `mount_by_hand`, `unmount_by_hand`.
 
 Left out: sockets, targets, reloads of services, start limits, ExecStop=, all processes but the main one, and
-that systemd forgets an inactive unit to which no other refers.
+that systemd forgets an inactive unit to which no other refers. `comparison/` holds the rest against systemd.
 """
 
 from tests.simulator.systemd.jobs import Job

@@ -48,7 +48,6 @@ class Mount(Unit):
             inner.unmount_by_hand(is_lazy=True)
         self.is_mounted = False
         if self.is_active:
-            self.result = "success"
             self._go_down()
         else:
             self._systemd.note_change(self)
@@ -70,7 +69,7 @@ class Mount(Unit):
         return [*super().needed_paths(), os.path.dirname(self.where)]
 
     def properties(self) -> dict[str, str]:
-        return super().properties() | {"Where": self.where}
+        return super().properties() | {"Where": self.where, "Type": self.settings.last("Type")}
 
     def _inner_mounts(self) -> list[Mount]:
         return [other for other in self._systemd.mounts if other.where.startswith(f"{self.where}/")]

@@ -1,6 +1,6 @@
 """Which jobs one request leads to, after systemd's transaction.c."""
 
-from tests.simulator.systemd.unit import Unit
+from tests.simulator.systemd.unit import UP_OR_STARTING, Unit
 
 PULLED_IN = ("Requires", "BindsTo", "Wants")
 RESTARTED_TOO = ("RequiredBy", "BoundBy", "ConsistsOf")
@@ -42,7 +42,7 @@ def _collect(unit: Unit, kind: str, wanted: dict[Unit, str]) -> None:
         _collect(other, "start", wanted)
     if kind == "restart":
         for other in unit.related(*RESTARTED_TOO):
-            if other.is_active:
+            if other.active_state in UP_OR_STARTING:
                 _collect(other, "restart", wanted)
 
 
