@@ -25,9 +25,11 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
 from polity_cli.run import run_locks
+from polity_cli.units.supervisor import replacement
 from polity_cli.voter import leases
 from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
@@ -277,6 +279,26 @@ def test_locks_have_their_former_names(tmp_path):
     assert f"{name} runner\n" in sockets
     run.close()
     failover.close()
+
+
+# What a supervisor hands over to the program that replaces it
+
+
+def test_the_inheritance_of_a_holder_is_read_as_before():
+    package = replacement.decode(load("inheritance-1.json")["holder"])
+    holding = package.inheritance.holding
+    assert (package.addresses, package.caller, package.report) == (["10.0.0.9/24"], 1003, 1004)
+    assert sorted(package.descriptors) == [1003, 1004, 1005, 1006, 1007]
+    assert (holding.node, holding.seat, holding.work_term, holding.timeout_s) == ("n1", 2, 4, 10)
+    assert holding.role == ("web#2", Tenure(5, "n1", b"claim--5"), 100.5)
+    assert holding.lock == (lock_of("web#2"), Tenure(8, "n1", b"claim--8"), 101.5)
+    assert (holding.is_pinned, holding.is_up) == (True, True)
+
+
+@pytest.mark.parametrize("node", ["standby", "stopped"])
+def test_the_inheritance_of_a_node_without_work_is_read_as_before(node):
+    inheritance = replacement.decode(load("inheritance-1.json")[node]).inheritance
+    assert (inheritance.holding, inheritance.was_stopped) == (None, node == "stopped")
 
 
 # Messages

@@ -96,7 +96,7 @@ from polity_cli.jobs.unit_files import Definition, JobUnits
 from polity_cli.jobs.schedule import Schedule
 print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/polity"])))
 """
-    source = releases.exported(releases.LATEST, tmp_path)
+    source = releases.exported(releases.BEFORE_PINS, tmp_path)
     old = json.loads(subprocess.check_output([sys.executable, "-c", script], cwd=source))
     for path, text in old.items():
         (tmp_path / os.path.basename(path)).write_text(text)

@@ -6,7 +6,7 @@ from tests.samples.hosts import set_up, wait_for
 from tests.samples.spreading import ROLES, add, holders, install, load, starts, take_over
 from tests.samples.test_groups import wait_until_standing_by
 from tests.samples.test_service import UNITS, answer
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -75,10 +75,10 @@ def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_servi
     assert holders(site, ["web"]) == {"web": "db3"}
 
 
-def test_supervisors_of_the_last_release_inherit_give_and_take_services(site):
+def test_supervisors_of_an_earlier_release_inherit_give_and_take_services(site):
     db1, db2, db3 = site.hosts
     roles = ROLES[:4]
-    source = exported(LATEST, site.shared)
+    source = exported(BEFORE_PINS, site.shared)
     install(site, roles)
     add(db1, roles, source=source)
     add(db2, roles)

@@ -9,9 +9,11 @@ from polity_cli.devcluster import wait_for
 from tests.support.needs import demand
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("691cdb0", "290e780", "eca6b01", "4a22099b", "6632b7d2", "a8c065f", "3245c83")
+RELEASES = ("691cdb0", "290e780", "eca6b01", "4a22099b", "6632b7d2", "a8c065f", "3245c83", "a17877d2")
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_RECORDS = "a17877d2"
+"""A release whose supervisors serve no record, and let a pinned service start without its mount."""
 BEFORE_PINS = "3245c83"
 """A release whose supervisors have work locks, but cannot replace themselves and know no pins."""
 BEFORE_WORK_LOCKS = "a8c065f"
