@@ -415,3 +415,24 @@ def test_a_start_of_a_member_cannot_cancel_a_removal(site):
         wait $!"""
     )
     assert not db1.runs("leaving.service", "sleep infinity")
+
+
+@pytest.mark.parametrize("unmount", ["umount /var/data", "systemctl stop var-data.mount"])
+def test_a_pinned_service_stops_with_its_mount_and_does_not_start_without_it(site, add, disks, unmount):
+    db1 = site.hosts[0]
+    for host in site.hosts[:2]:
+        host.install(f"{UNITS}/till.service", SLEEPS)
+    assert "warning" not in add("var-data.mount till --fence manual")
+    db1.do("polity pin till")
+
+    def state():
+        return db1.run("systemctl is-active till").stdout.strip()
+
+    db1.do(unmount)
+    wait_for(lambda: state() == "inactive", 30, "the stop of the service")
+    db1.do("systemctl start till")
+    without_mount = state()
+    db1.do("systemctl start var-data.mount till")
+    with_mount = state()
+    db1.do("polity unpin till")
+    assert (without_mount, with_mount) == ("inactive", "active")
