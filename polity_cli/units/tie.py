@@ -211,6 +211,11 @@ class Tie(NamedTuple):
         """The file that says what the supervisor has last found on its node without the role."""
         return f"{self.runtime_folder}/stray"
 
+    @property
+    def stopped_file(self) -> str:
+        """The file that keeps a person's stop if the supervisor is killed. No unit has a comma."""
+        return f"{self.runtime_folder},stopped"
+
     def command(self) -> list[str]:
         """Read the words of the supervisor's ExecStart=, the one record of a tie. Empty without the file."""
         found = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)

@@ -1,5 +1,7 @@
 """A bug for each step of a term, and for each way in which a work lock could be freed."""
 
+from polity_cli.units.supervisor.term import Term
+
 from polity_cli.client import session
 from polity_cli.maintenance import evacuation, pause
 from polity_cli.run import work_lock
@@ -8,7 +10,6 @@ from polity_cli.run.work_lock import WorkLock
 from polity_cli.units.supervisor import custody
 from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.supervisor import Supervisor
-from polity_cli.units.supervisor.term import Term
 from polity_cli.units.watchdog_owner import Owner
 from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.registry import bug

@@ -3,14 +3,19 @@
 import os
 import subprocess
 import sys
+import threading
 from contextlib import closing
+from math import inf
 from pathlib import Path
+from time import monotonic
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system import systemd, systemd_signals
-from polity_cli.system.stop import Stop
+from polity_cli.system.stop import Stop, Wakeup
+from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members import observer
+from polity_cli.units.members import observer, starts
+from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.members import Members
 from polity_cli.units.tie import Tie
@@ -73,20 +78,69 @@ class Tied:
                 restart = "on-failure" if ONESHOT in text else "always"
                 guards += f"[Service]\nRestart={restart}\nRestartSec=infinity\n"
             install(name, text + guards)
-        sh("systemctl daemon-reload")
+        # Without a reference from a running unit, systemd forgets the times of a unit that is down.
+        install(self.tie.supervisor, f"[Unit]\nBefore={' '.join(self.definition.services)}\n{SLEEPS}")
+        sh(f"systemctl daemon-reload; systemctl start {self.tie.supervisor}")
+        self._progress = None
+        self._stepping = threading.Lock()
         self.start()
         self.wait_until(is_up=True)
 
     def start(self):
+        """Begin a term, or go on with the one that was abandoned."""
         self.ups = []
         self.causes = []
-        self.group = Group(self.tie, self.definition)
-        self.verdict = self.group.start({}, self.ups.append, self.causes.append)
+        self._wakeup = Wakeup()
+        self._abandoned = Stop()
+        self._is_pinned = False
+        self.group = Group(self.tie, self.definition, self._wakeup.wake)
+        self._progress = self._progress or self._all_due()
+        self.group.apply(Wish(Duty.RUN), {})
+        self.verdict = run_in_thread("loop", self._loop)
+
+    def _all_due(self):
+        return starts.Progress.all_due(self.definition.units, monotonic())
+
+    def _loop(self):
+        started_s = 0
+        while not self._abandoned.is_set():
+            self._wakeup.sleep(inf)
+            with self._stepping:
+                facts = self.group.facts()
+                if not facts.is_current:
+                    continue
+                if self._is_pinned:
+                    step = starts.next_pinned_step(self._progress, facts.look, facts.now_s)
+                else:
+                    step = starts.next_step(self._progress, facts.look, facts)
+                if step.end is not None:
+                    return step.end.why
+                self._progress = step.progress
+                self.group.apply(step.wish, {})
+            if step.wish.crashed:
+                self.causes.append(step.warning.partition(". Starting")[0])
+            is_up = not facts.look.why_not_up
+            if self.ups[-1:] != [is_up] or started_s != facts.look.latest_s("ActiveEnter"):
+                self.ups.append(is_up)
+            started_s = facts.look.latest_s("ActiveEnter")
+        return ""
+
+    @property
+    def restarts(self):
+        return sum(self.group.facts().restarts.values())
+
+    def pin(self, is_pinned):
+        with self._stepping:
+            self._is_pinned = is_pinned
+            self._progress = self._all_due()
+        self._wakeup.wake()
 
     def abandon(self):
-        """End the monitor and nothing else, as an exec does."""
-        self.group._monitor.over.set()
+        """End the loop and nothing else, as an exec does."""
+        self._abandoned.set()
+        self._wakeup.wake()
         self.verdict.result(30)
+        self.group.apply(Wish(Duty.LEAVE), {})
 
     def wait_until(self, *, is_up):
         until(lambda: self.verdict.done() or self.ups[-1:] == [is_up], f"on_up({is_up})")
@@ -98,8 +152,14 @@ class Tied:
         until(lambda: self.verdict.done() or self.ups.count(True) > count, "the members to be up again")
         assert not self.verdict.done(), self.verdict.result()
 
+    def begin_stop(self):
+        self.abandon()
+        self._progress = None
+        self.group.apply(Wish(Duty.STOP), {})
+        return self.group.removal
+
     def stop(self):
-        with closing(self.group.stop()) as removal:
+        with closing(self.begin_stop()) as removal:
             assert removal.gone.result(30)
         return removal
 
@@ -116,7 +176,7 @@ def crashes_are_restarted_in_place_up_to_the_limit_also_across_an_exec():
     tied.abandon()
     tied.start()
     tied.wait_until(is_up=True)
-    assert ([show("db"), show("front")], tied.ups, tied.group.restarts) == (before, [True], 1)
+    assert ([show("db"), show("front")], tied.ups, tied.restarts) == (before, [True], 1)
 
     tied.abandon()
     crash("db")
@@ -128,7 +188,7 @@ def crashes_are_restarted_in_place_up_to_the_limit_also_across_an_exec():
     assert tied.verdict.result(30).endswith("status 9, after 2 restarts in ten minutes")
     assert not tied.stop().has_killed
     tied.start()
-    assert tied.group.restarts == 0
+    assert tied.restarts == 0
 
 
 @trial
@@ -138,17 +198,17 @@ def a_restart_ends_the_remains_first_and_is_not_repeated_if_it_fails():
     until(lambda: sh("pgrep -xf 'sleep 1234' || :"), "the child")
     crash("once")
     assert tied.verdict.result(30) == "once.service did not start: ExecStartPre=mkdir ended with 1"
-    assert (tied.group.restarts, sh("pgrep -xf 'sleep 1234' || :")) == (1, "")
+    assert (tied.restarts, sh("pgrep -xf 'sleep 1234' || :")) == (1, "")
 
 
 @trial
 def a_pin_leaves_the_members_to_a_person():
     needs_disk = f"{SLEEPS}ExecStartPre=mountpoint /var/pin\n"
     tied = Tied({"var-pin.mount": tmpfs("/var/pin"), "one.service": needs_disk, "two.service": SLEEPS})
-    tied.group.leave_alone(True)
+    tied.pin(True)
     sh("systemctl stop two one var-pin.mount")
     tied.wait_until(is_up=False)
-    sh("systemctl start two; systemctl start var-pin.mount; systemctl start one")
+    sh("systemctl start var-pin.mount; systemctl start two; systemctl start one")
     tied.wait_until(is_up=True)
     crash("two")
     tied.wait_until(is_up=False)
@@ -157,11 +217,16 @@ def a_pin_leaves_the_members_to_a_person():
 
     untouched = show("two")
     crash("one")
-    sh("systemctl stop var-pin.mount")
     tied.wait_until(is_up=False)
-    tied.group.leave_alone(False)
+    tied.pin(False)
     tied.wait_until(is_up=True)
     assert (show("two"), tied.causes) == (untouched, [])
+
+    tied.pin(True)
+    sh("systemctl stop two one var-pin.mount")
+    tied.wait_until(is_up=False)
+    tied.pin(False)
+    tied.wait_until(is_up=True)
     crash("one")
     assert "one.service has ended" in tied.verdict.result(30)
 
@@ -225,7 +290,7 @@ def a_kill_is_noted_and_excuses_a_stop_command_that_needs_the_daemon():
     asks = "ExecStop=sh -c 'touch /run/asked; while pgrep -xf sleep.4321; do sleep 0.1; done; exit 1'\n"
     forks = "[Service]\nType=forking\nGuessMainPID=no\nExecStart=sh -c 'sleep 4321 &'\n"
     tied = Tied({"asked.service": forks + asks})
-    removal = tied.group.stop()
+    removal = tied.begin_stop()
     until(Path("/run/asked").exists, "the stop command")
     removal.kill()
     assert removal.gone.result(30)

@@ -147,8 +147,8 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
 
 
 def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):
-    restarts = Restarts(str(tmp_path / "restarts"), 3)
+    restarts = Restarts(str(tmp_path / "restarts"))
     for unit, now_s in (("db", 0), ("db", 2), ("web", 601)):
         monkeypatch.setattr("polity_cli.units.members.restarts.boottime_s", lambda now_s=now_s: now_s)
         restarts.add(unit)
-    assert (restarts.of("db"), restarts.total()) == (1, 2)
+    assert restarts.counts() == {"db": 1, "web": 1}

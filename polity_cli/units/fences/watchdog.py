@@ -14,6 +14,7 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.run.job import Bounds
 from polity_cli.system import files, systemd
+from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
 from polity_cli.units import watchdog_owner
 from polity_cli.units.definition import fed_for_s, fenced_bounds
@@ -103,6 +104,7 @@ class WatchdogFence(Fencing):
 
     def arm(self, cover: Cover) -> None:
         if cover.timeout_s:
+            logger.debug("arms the watchdog device, whose time-out is %d s", cover.timeout_s)
             self._watchdog.arm(_claim_for(cover))
 
     def extend(self, cover: Cover) -> None:

@@ -68,7 +68,7 @@ def guard(tie: Tie, definition: Definition, unit: str) -> str:
     """Return a drop-in that lets a unit start only when this member may."""
     text = f"[Unit]\n{tie.condition}"
     position = definition.units.index(unit)
-    if position > 0:
+    if position > 0 or unit in definition.mounts:  # a mount has no turn over a running service
         text += f"ConditionPathExists={tie.turn(position)}\n"
     return text
 

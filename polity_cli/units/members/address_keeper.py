@@ -8,7 +8,7 @@ The supervisor's thread only says until when the work lock covers them. However 
 
 import socket
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from functools import partial
@@ -19,8 +19,7 @@ from polity_cli.system import interfaces
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.ethernet import Announcer
 from polity_cli.system.log import logger
-from polity_cli.system.stop import Stop
-from polity_cli.system.threads import run_in_thread, shared_future
+from polity_cli.system.threads import run_in_thread
 from polity_cli.system.waker import Waker
 from polity_cli.units.members.addresses import Address, Cards, NoCard, remove_all
 
@@ -53,12 +52,15 @@ class AddressKeeper:
     """Touches nothing before the first order. `keep`, `drop` and `is_kept` neither wait nor grow."""
 
     def __init__(self, addresses: Sequence[Address]) -> None:
+        self.on_change: Callable[[], object] = lambda: None
+        """Is called when `is_kept` or `is_set` may have changed."""
         self._addresses = addresses
         self._order: _Order | None = None
         self._obeyed: _Order | None = None
         self._must_remove = False
         self._changing = threading.Lock()
-        self._all_set: Future[None] = shared_future()
+        self._were_all_set = False
+        """Since their last removal."""
         self._trouble: _Trouble | None = None
         self._card_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
@@ -70,6 +72,11 @@ class AddressKeeper:
     def is_kept(self) -> bool:
         """Whether each address that is here has the lifetime of the latest `keep`."""
         return self._order in (None, self._obeyed)
+
+    @property
+    def is_set(self) -> bool:
+        """Whether all addresses were on their cards at the latest renewal."""
+        return not self._addresses or (self._were_all_set and self._trouble is None)
 
     def keep(self, lifetime_s: float, *, may_add: bool) -> None:
         """Have the addresses last this long from now, also if that is shorter than before.
@@ -107,11 +114,6 @@ class AddressKeeper:
                 for entry in cards.entries_of(address)[:1]:
                     cards.set(address, entry.card, interfaces.FOR_EVER)
 
-    def wait_until_set(self, stop: Stop) -> None:
-        """Sleep until all addresses have been set since their last removal, or until `stop` is set."""
-        if self._addresses:
-            stop.wait(until=self._all_set)
-
     def check_cards(self) -> None:
         """Raise NoCard unless each address has a card with a link. Raises OSError."""
         cards = Cards(self._addresses)
@@ -146,6 +148,7 @@ class AddressKeeper:
                 while self._order is not None or self._must_remove:
                     with self._changing:
                         due_s = self._obey()
+                    self.on_change()
                     self._sleep(waker, changes, due_s)
             waker.sleep_until(inf)
 
@@ -164,8 +167,7 @@ class AddressKeeper:
         self._must_remove = False
         remove_all(self._addresses)
         self._trouble = None
-        if self._all_set.done():
-            self._all_set = shared_future()
+        self._were_all_set = False
 
     def _obey(self) -> float:
         """Carry out the latest order. Returns when to repeat that."""
@@ -211,7 +213,7 @@ class AddressKeeper:
 
     def _patience_s(self, address: Address) -> float:
         """Return how long to wait for a card. A restart of the network is worth that, a pulled cable not."""
-        if not self._all_set.done():
+        if not self._were_all_set:
             return 0.0
         name = self._card_names[address]
         is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
@@ -221,8 +223,7 @@ class AddressKeeper:
         earlier = self._trouble
         if not troubles:
             self._trouble = None
-            if not self._all_set.done():
-                self._all_set.set_result(None)
+            self._were_all_set = True
             if earlier is not None:
                 logger.info("the network is back, and all addresses are set")
             return

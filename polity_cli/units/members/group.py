@@ -1,60 +1,174 @@
-"""All that a supervisor does to the members of its tie. The simulation replaces this class."""
+"""Does to the members of a tie what its supervisor wishes, and tells it what they do. It decides nothing.
+
+systemd may hang, so one thread makes all starts and looks, and a `Removal` has threads of its own.
+"""
 
 import os
 import re
 import threading
+from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
+from math import inf
+from time import monotonic
+from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, systemd, systemd_signals
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
+from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.members import Members
-from polity_cli.units.members.monitor import Callbacks, Monitor
+from polity_cli.units.members.duty import Duty, MemberFacts, Start, StopFacts, Wish
+from polity_cli.units.members.look import Look, Patrol, tried_s
+from polity_cli.units.members.lookout import Lookout
+from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.observer import Observer
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.tie import Tie
 
-_FOR_EVER_S = 0xFFFFFFFF
-"""The kernel's INFINITY_LIFE_TIME."""
+_SILENT_S = 30.0
+"""systemd answers nobody while it reloads, which takes a slow machine many seconds."""
+
+
+class _Finding(NamedTuple):
+    """What the thread has seen after `request` was made."""
+
+    request: Stop | None = None
+    look: Look | None = None
+    patrol: Patrol | None = None
+    cleared: str = ""
+
+
+class _Shift:
+    """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
+
+    def __init__(self, wish: Wish) -> None:
+        self.wish = wish
+        self.over = Stop()
+        self.request = Stop(self.over)
+        """Is set, and replaced, whenever the supervisor asks for something."""
+        self.starts: deque[Start] = deque()
+        self.turns: frozenset[str] | None = None
+        self.refusals: dict[str, str] = {}
+        self.finding = _Finding()
+        self.asked_s = monotonic()
+        """Since when a look is awaited."""
+        self.removal: Removal | None = None
 
 
 class Group:
-    """`start`, `keep_addresses` and `stop` never wait for systemd."""
+    """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
 
-    def __init__(self, tie: Tie, definition: Definition) -> None:
+    def __init__(self, tie: Tie, definition: Definition, wake: Callable[..., object]) -> None:
         self._tie = tie
         self._members = Members(tie, definition)
+        self.addresses = self._members.address_keeper
+        self.addresses.on_change = wake
         self._observer = Observer(self._members, systemd_signals.listener)
-        self._restarts = Restarts(f"{tie.runtime_folder}/restarts", definition.restarts or 0)
-        self._monitor: Monitor | None = None
-        self._is_pinned = False
-        self._pinning = threading.Lock()
-        """Or a new monitor could miss a pin. It is held only for assignments."""
-        self._stopped: dict[str, systemd.State] = {}
+        self._restarts = Restarts(f"{tie.runtime_folder}/restarts")
+        self._wake = wake
+        self._shift = _Shift(Wish())
         self._starting = threading.Lock()
-        """A start must neither follow the last look of a stop, nor meet the probe of a device."""
+        """A start must not follow the last look of a stop."""
+        self._thread: Future[None] = run_in_thread("polity units", self._serve)
+        self._thread.add_done_callback(wake)
 
     @property
-    def restarts(self) -> int:
-        """How often members were started again in place, in the last ten minutes of this term."""
-        return self._restarts.total()
+    def removal(self) -> Removal | None:
+        return self._shift.removal
 
-    def start(
-        self,
-        environment: Mapping[str, str],
-        on_up: Callable[[bool], object],
-        on_restart: Callable[[str], object] = lambda _: None,
-    ) -> Future[str]:
-        """Allow the units to start, and start those that do not run yet. Raises OSError.
+    def facts(self) -> MemberFacts:
+        """Return the latest findings. Raises what has ended the thread."""
+        if self._thread.done():
+            self._thread.result()
+        shift = self._shift
+        finding = shift.finding
+        now_s = monotonic()
+        return MemberFacts(
+            duty=shift.wish.duty,
+            now_s=now_s,
+            look=finding.look,
+            patrol=finding.patrol,
+            stop=_facts_of(shift.removal),
+            is_current=finding.look is not None and finding.request is shift.request,
+            is_silent=now_s > shift.asked_s + _SILENT_S,
+            are_addresses_set=self.addresses.is_set,
+            cleared=finding.cleared,
+            refusals=shift.refusals,
+            restarts=self._restarts.counts(),
+        )
 
-        The result is that of `Monitor.run`, whose thread also makes the calls of `Callbacks`.
-        """
+    def apply(self, wish: Wish, environment: Mapping[str, str]) -> None:
+        """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
+        if wish.duty is not self._shift.wish.duty:
+            self._begin_shift(wish, environment)
+        shift = self._shift
+        has_new_remains = wish.remains not in ("", shift.wish.remains)
+        if wish.turns is not None:
+            shift.wish = wish
+            self._set_turns(shift, wish.turns)
+        if wish.crashed:
+            self._restarts.add(wish.crashed)
+        shift.starts.extend(wish.starts)
+        if wish.starts or wish.looks_again or has_new_remains:
+            self.look_again()
+        if shift.removal is not None and wish.kills:
+            shift.removal.kill()
+        elif shift.removal is not None and wish.hurries:
+            shift.removal.hurry()
+
+    def look_again(self) -> None:
+        """Let no look count as current that has begun before this call."""
+        shift = self._shift
+        earlier = shift.request
+        shift.request = Stop(shift.over)
+        earlier.set()
+
+    def tidy_up(self) -> None:
+        """Clear the traces of a checked stop."""
+        _unlink(self._tie.members_file)
+        self._members.reset_failed()
+
+    def units_with_turn(self) -> list[str]:
+        units = self._members.definition.units
+        return [unit for number, unit in enumerate(units) if os.path.exists(self._tie.turn(number))]
+
+    def noted_stop_s(self) -> float:
+        """Return the time of `note_stop`, also if an earlier supervisor has noted it."""
+        return float(read(self._tie.stopped_file) or 0)
+
+    def note_stop(self, stopped_s: float) -> None:
+        """Keep the time of a person's stop until the next boot. 0 removes it."""
+        with suppress(OSError):  # then only this process knows
+            if stopped_s:
+                files.replace(self._tie.stopped_file, repr(stopped_s).encode(), 0o644)
+            else:
+                os.unlink(self._tie.stopped_file)
+
+    def _begin_shift(self, wish: Wish, environment: Mapping[str, str]) -> None:
+        if wish.duty is Duty.RUN:
+            self._give_permit(environment)
+        earlier = self._shift
+        self._shift = _Shift(wish)
+        earlier.over.set()
+        if earlier.removal is not None:
+            earlier.removal.close()
+        if wish.duty in (Duty.PATROL, Duty.LET_GO):
+            _unlink(self._tie.members_file)
+        if wish.duty is Duty.LET_GO:
+            self.addresses.leave()
+        if wish.duty is Duty.STOP:
+            _unlink(self._tie.permit)
+            _unlink(self._tie.unblock_file)
+            self._shift.removal = Removal(self._members, self._wait_for_starts, is_sick=wish.is_sick)
+            self._shift.removal.gone.add_done_callback(self._wake)
+
+    def _give_permit(self, environment: Mapping[str, str]) -> None:
         members = self._members
         if not os.path.exists(self._tie.permit):  # otherwise this process has inherited a term
             members.begin_term()
@@ -63,99 +177,108 @@ class Group:
             for unit in members.definition.units:
                 members.set_turn(unit, may_start=False)
         files.replace(self._tie.permit, _environment_file(environment), 0o644)
-        callbacks = Callbacks(on_up, on_restart)
-        monitor = Monitor(members, self._observer, self._restarts, self._starting, callbacks)
-        with self._pinning:
-            self._monitor = monitor
-            monitor.leave_alone(self._is_pinned)
-        return run_in_thread("polity units", partial(self._run_after_addresses, monitor))
 
-    def _run_after_addresses(self, monitor: Monitor) -> str:
-        if not self._is_pinned:  # a pinned node may have no link, and starts nothing
-            self._members.address_keeper.wait_until_set(monitor.over)
-        return monitor.run()
+    def _set_turns(self, shift: _Shift, turns: frozenset[str]) -> None:
+        if turns == shift.turns:
+            return
+        shift.turns = None
+        with suppress(OSError):  # the next step tries again, and a start without its turn fails
+            for unit in self._members.definition.units:
+                self._members.set_turn(unit, may_start=unit in turns)
+            shift.turns = turns
 
-    def leave_alone(self, is_pinned: bool) -> None:
-        """Leave the units to a person, or take them back. Any thread may call this, also before `start`.
+    def _wait_for_starts(self) -> None:
+        with self._starting:
+            pass
 
-        Under a pin nothing is judged or started. Afterwards, the units that are down start in their order.
-        """
-        with self._pinning:
-            self._is_pinned = is_pinned
-            if self._monitor is not None:
-                self._monitor.leave_alone(is_pinned)
+    # The thread
 
-    def wait_for_change(self, stop: Stop) -> None:
-        """Sleep until `find_stray` may have a new answer, or until `stop` is set."""
-        self._observer.wait(stop)
+    def _serve(self) -> None:
+        while True:
+            shift = self._shift
+            if shift.wish.duty is Duty.RUN:
+                lookout = Lookout(self._members, self._observer)
+                self._keep_looking(shift, partial(self._look_at_work, shift, lookout))
+            elif shift.wish.duty is Duty.PATROL:
+                self._members.reset_failed()
+                self._keep_looking(shift, partial(self._patrol, shift))
+            else:
+                shift.over.wait()
 
-    def keep_addresses(self, lifetime_s: float, *, may_add: bool) -> None:
-        """Have another thread give the addresses this lifetime. Raises NoCard, OSError."""
-        self._members.address_keeper.keep(lifetime_s, may_add=may_add)
+    def _keep_looking(self, shift: _Shift, look: Callable[[], _Finding]) -> None:
+        while not shift.over.is_set():
+            request = shift.request
+            shift.asked_s = min(shift.asked_s, monotonic())
+            while shift.starts:
+                self._start(shift, shift.starts.popleft())
+            if request is not shift.finding.request:
+                self._observer.wake()
+            try:
+                finding = look()._replace(request=request)
+            except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
+                logger.debug("%s: sees nothing, because %s", self._members.definition.role, error)
+            else:
+                shift.asked_s = inf
+                if finding != shift.finding:
+                    shift.finding = finding
+                    self._wake()
+            self._observer.wait(request)
 
-    @property
-    def are_addresses_kept(self) -> bool:
-        """Whether the latest `keep_addresses` has reached the kernel."""
-        return self._members.address_keeper.is_kept
-
-    def leave_addresses(self) -> None:
-        """Make the addresses permanent, and stop renewing them. Raises OSError."""
-        self._members.address_keeper.leave()
-
-    def check_cards(self) -> None:
-        """Raise NoCard unless each address has a card with a link. Raises OSError."""
-        self._members.address_keeper.check_cards()
-
-    def stop(self, *, is_sick: bool = False) -> Removal:
-        """Take the permit away, and begin to remove the members."""
-
-        def wait_for_starts() -> None:
+    def _start(self, shift: _Shift, start: Start) -> None:
+        logger.debug("%s: asks systemd for a %s", start.unit, start.words[0])
+        shift.refusals.pop(start.unit, None)
+        try:
+            self._members.prepare_start(start.unit)
             with self._starting:
-                pass
+                if not shift.over.is_set():
+                    systemd.systemctl(*start.words, "--no-block", "--", start.unit)
+        except (Unfit, OSError) as error:
+            logger.warning("%s cannot be started: %s", start.unit, error)
+            shift.refusals[start.unit] = str(error)
 
-        if self._monitor is not None and not self._monitor.over.is_set():
-            self._stopped = self._members.states
-            self._monitor.over.set()
-        for path in (self._tie.permit, self._tie.unblock_file):
-            with suppress(FileNotFoundError):
-                os.unlink(path)
-        return Removal(self._members, wait_for_starts, is_sick=is_sick)
+    def _look_at_work(self, shift: _Shift, lookout: Lookout) -> _Finding:
+        look = lookout.look(shift.wish.since_s)
+        unit = shift.wish.remains
+        if unit and look.has_crashed(unit) and self._members.end_remains(unit, look.states[unit]):
+            return _Finding(look=look, cleared=unit)
+        return _Finding(look=look)
 
-    def tidy_up(self) -> None:
-        """Clear the traces of a checked stop. This may be slow, so call it when no successor waits."""
-        with suppress(FileNotFoundError):
-            os.unlink(self._tie.members_file)
-        self._members.reset_failed()
-        self._observer.wake()  # the signals of the stop may still be on their way
+    def _patrol(self, shift: _Shift) -> _Finding:
+        patrol = Patrol()
+        with suppress(Unfit, OSError):
+            states = self._observer.look()
+            patrol = Patrol(self._find_stray(states, shift.over), tried_s(self._members.definition, states))
+        is_new = shift.finding.patrol is None or not shift.finding.patrol.stray
+        if patrol.stray and is_new and not shift.over.is_set():
+            self._note_stray(patrol.stray)
+        return _Finding(patrol=patrol)
 
-    def find_stray(self, over: Stop) -> str:
-        """Return what is here although nothing should be; "" if nothing is, or `over` is set.
+    def _find_stray(self, states: Mapping[str, systemd.State], over: Stop) -> str:
+        for name, state in states.items():
+            if over.is_set():
+                return ""
+            if found := self._members.presence(name, state, is_thorough=False):
+                return found
+        return self.addresses.presence()
 
-        The result is also "" if systemd cannot be asked, so it is no proof that the members are gone.
-        """
-        members = self._members
-        with self._starting, suppress(Unfit, OSError):
-            if not over.is_set():
-                for name, state in self._observer.look().items():
-                    if found := members.presence(name, state, is_thorough=False):
-                        return found
-                return members.address_keeper.presence()
-        return ""
-
-    def note_stray(self, text: str) -> None:
+    def _note_stray(self, found: str) -> None:
+        text = f"{found}, although this node does not hold {self._members.definition.role}"
+        logger.error("%s. Stopping it", text)
         with suppress(OSError):
             files.replace(self._tie.stray_file, text.encode(errors="replace"), 0o644)
 
-    def was_asked_to_start(self) -> bool:
-        """Return whether anything has tried to start a service since the monitor found one stopped."""
-        with suppress(Unfit):
-            now = self._observer.look()
-            self._stopped = self._stopped or now  # the supervisor has replaced itself since the stop
-            key = "ConditionTimestampMonotonic"
-            return any(
-                now[unit][key] != self._stopped[unit][key] for unit in self._members.definition.services
-            )
-        return False
+
+def _facts_of(removal: Removal | None) -> StopFacts:
+    if removal is None:
+        return StopFacts()
+    left = removal.left
+    is_gone = removal.gone.done() and removal.gone.result()
+    return StopFacts(is_gone, left, left.startswith(UNCHECKED), removal.is_stopping, removal.is_stuck)
+
+
+def _unlink(path: str) -> None:
+    with suppress(FileNotFoundError):
+        os.unlink(path)
 
 
 def _environment_file(variables: Mapping[str, str]) -> bytes:

@@ -18,7 +18,6 @@ from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.interface import Kind
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.kinds.service import has_lost_its_daemon as has_lost_its_daemon
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.sight import Sight

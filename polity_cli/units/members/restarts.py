@@ -1,6 +1,7 @@
 """Counts the restarts that `--restarts` allows. A file keeps them while the supervisor replaces itself."""
 
 import json
+from collections import Counter
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -16,20 +17,16 @@ class _Restart(NamedTuple):
 
 
 class Restarts:
-    """The restarts of the last ten minutes. Each member may have `limit` of them."""
+    """The restarts of the last ten minutes."""
 
-    def __init__(self, path: str, limit: int) -> None:
-        self.limit = limit
+    def __init__(self, path: str) -> None:
         self._path = path
         self._all: list[_Restart] = []
         with suppress(OSError, ValueError, TypeError), open(path) as file:
             self._all = [_Restart(unit, float(at_s)) for unit, at_s in json.load(file)]
 
-    def total(self) -> int:
-        return len(self._recent())
-
-    def of(self, unit: str) -> int:
-        return sum(restart.unit == unit for restart in self._recent())
+    def counts(self) -> Counter[str]:
+        return Counter(restart.unit for restart in self._recent())
 
     def add(self, unit: str) -> None:
         self._save([*self._recent(), _Restart(unit, boottime_s())])

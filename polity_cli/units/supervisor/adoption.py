@@ -9,17 +9,21 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
+from polity_cli.client.client import Client
 from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.run.held_role import HeldRole
+from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State, is_down
+from polity_cli.units.supervisor.rules.decision import RETRY_S
+from polity_cli.units.supervisor.rules.facts import AdoptionFacts, Lease
 from polity_cli.units.tie import Tie
 
 LIMIT_S = 30.0
@@ -33,6 +37,29 @@ class Adoption:
         self._job = job
         self._free_locks: dict[str, Tenure] = {}
         """The tenure in which each lock was first seen without another node's work."""
+        self._patience = Deadline(LIMIT_S)
+        self._facts = AdoptionFacts()
+
+    def facts(self, lock: Lease | None) -> AdoptionFacts:
+        """Return the result of the latest `check`. Once the lock is won, only its term counts."""
+        if lock is None:
+            return self._facts
+        return AdoptionFacts(True, "" if self.has_run_alone(lock) else "another node has had the work lock")
+
+    def check(self, client: Client, stop: Stop) -> None:
+        """Look for an obstacle, after a pause unless this is the first look. Lasting silence is one."""
+        if self._facts.is_checked and stop.wait(RETRY_S):
+            return
+        why = "that has taken too long"
+        while self._patience.left_s() and not stop.is_set():
+            try:
+                with client.session(stop, QUERY_TIMEOUT_S) as session:
+                    why = self.obstacle(session)
+                break
+            except PolityError as error:
+                why = str(error)
+                stop.wait(RETRY_S)
+        self._facts = AdoptionFacts(True, why)
 
     def obstacle(self, session: Session) -> str:
         """Return why this node cannot have the role without waiting, or "". Raises PolityError."""
@@ -43,9 +70,9 @@ class Adoption:
         obstacles = [self._obstacle_of(session, seat) for seat in seats]
         return obstacles[0] if all(obstacles) else ""
 
-    def has_run_alone(self, lock: HeldRole) -> bool:
+    def has_run_alone(self, lock: Lease) -> bool:
         """Whether no other node has had this lock since it was seen to be free."""
-        seen = self._free_locks.get(lock.job.role)
+        seen = self._free_locks.get(lock.name)
         if seen is None:
             return False
         # An election takes one term, and a transfer two.

@@ -19,12 +19,10 @@ from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.units.members.starts import Mark
 from polity_cli.units.supervisor.orders import Replace
-
-_SHORTEST_GAP_S = 6.0
-"""Python starts within a second. But if the node dies just now, the take-over waits for this time too."""
-_SLOWER = 4
-"""The new program may start this much slower than in its trial, as during an upgrade of many packages."""
+from polity_cli.units.supervisor.rules import obedience
+from polity_cli.units.supervisor.rules.decision import Readiness
 
 
 class Tenancy(NamedTuple):
@@ -55,6 +53,9 @@ class Holding(NamedTuple):
     timeout_s: int = 0
     is_pinned: bool = False
     is_up: bool = False
+    marks: dict[str, Mark] | None = None
+    readiness: Readiness | None = None
+    """Version 0.2.0 hands over neither this nor `marks`."""
 
     def held(self, tenancy: Tenancy, job: Job, client: Client) -> HeldRole:
         """Return the role or the lock under the bounds of the new `job`."""
@@ -75,25 +76,14 @@ def as_confirmed_s(lease_ends_s: float, bounds: Bounds) -> float:
     return lease_ends_s - bounds.lease_s / CLOCKS_DIFFER
 
 
-def has_time_for(order: Replace, renewals: Renewals) -> bool:
-    """Whether the new program would start before its deadline."""
-    return renewals.holder.expires_s >= boottime_s() + _needed_s(order, renewals.held.job.bounds)
-
-
 def prolong(order: Replace, renewals: Renewals) -> None:
     """Confirm a lease that outlasts the replacement, and tell the holder. Raises PolityError."""
     held = renewals.held
     bounds = held.job.bounds
-    added_s = ceil(CLOCKS_DIFFER * (_needed_s(order, bounds) + ANSWER_S))
+    added_s = ceil(CLOCKS_DIFFER * (obedience.needed_s(order, bounds) + ANSWER_S))
     longer = bounds._replace(added_lease_s=bounds.added_lease_s + added_s)
     prolonged = held._replace(job=held.job._replace(bounds=longer))
     with held.session(QUERY_TIMEOUT_S, Stop()) as session:
         lease_ends_s = boottime_s() + longer.lease_s / CLOCKS_DIFFER
         tenure = prolonged.confirm(session, Deadline(QUERY_TIMEOUT_S))
     renewals.put(as_confirmed_s(lease_ends_s, bounds), tenure)
-
-
-def _needed_s(order: Replace, bounds: Bounds) -> float:
-    """Return how far away the deadline must be. A longer lease keeps more of itself for a stop."""
-    growth_s = max(0, order.lease_s - bounds.given_lease_s)
-    return max(_SHORTEST_GAP_S, _SLOWER * order.start_s) + growth_s / 2

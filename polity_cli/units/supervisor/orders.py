@@ -5,9 +5,6 @@ from typing import NamedTuple
 
 from polity_cli.system.stop import Stop
 
-_REMIND_S = 1.0
-"""A supervisor that is just taking over or stopping its work leaves an order for later."""
-
 
 class Replace(NamedTuple):
     """Execute `command` in place of the supervisor. A trial of that command has taken `start_s`.
@@ -40,9 +37,8 @@ class Orders:
         """Wait for the supervisor, and return why it has failed, or "". A replacement ends this thread."""
         finished = self._finished = Stop()
         self.pending = order
-        while not finished.is_set():
-            self.wake()
-            finished.wait(_REMIND_S)
+        self.wake()
+        finished.wait()
         return self._error
 
     def finish(self, error: str = "") -> None:

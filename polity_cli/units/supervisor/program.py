@@ -15,7 +15,7 @@ from polity_cli.system.log import set_level
 from polity_cli.system.signals import StopSignal
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
-from polity_cli.units.fences.watchdog import Watchdog
+from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.guards.upkeep import Upkeep
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.group import Group
@@ -47,20 +47,22 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     line = Line.of(sys.argv)
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
+        waker = Waker()
         node = Node(
             job=job,
             definition=definition,
             client=client,
-            group=Group(tie, definition),
+            load_settings=load_settings,
+            group=Group(tie, definition, waker.wake),
             upkeep=Upkeep(tie, definition),
-            watchdog=Watchdog(tie.stem),
+            fences=fences_of(tie),
             control=Control(tie, line, notify_socket, package),
-            waker=Waker(),
+            waker=waker,
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
             options=described(line.shared_options()),
         )
-        Supervisor(node, load_settings).serve(package.inheritance if package else None, adopts=adopts)
+        Supervisor(node).serve(package.inheritance if package else None, adopts=adopts)
 
 
 def _own_tie() -> Tie:

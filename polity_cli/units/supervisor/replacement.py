@@ -23,7 +23,9 @@ from polity_cli.run.run_locks import RunLock
 from polity_cli.system import processes
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
+from polity_cli.units.members.starts import Mark, Stage
 from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
+from polity_cli.units.supervisor.rules.decision import Readiness
 from polity_cli.wire.electorate_codec import decode_record, encode_record
 
 FORMAT = "1"
@@ -146,11 +148,15 @@ def _holding_of(fields: dict[str, Any]) -> Holding:
     run_lock = RunLock(path, fd)
     run_lock.node_socket, run_lock.runner_socket, run_lock.name, run_lock.is_lent = more
     known = {name: value for name, value in fields.items() if name in Holding._fields}
+    marks = fields.get("marks")
+    readiness = fields.get("readiness")
     return Holding(**known)._replace(
         electorate=decode_record(fields["electorate"]),
         run_lock=run_lock,
         role=_tenancy_of(fields["role"]),
         lock=fields["lock"] and _tenancy_of(fields["lock"]),
+        marks=marks and {unit: Mark(Stage(stage), since_s) for unit, (stage, since_s) in marks.items()},
+        readiness=readiness and Readiness(*readiness),
     )
 
 

@@ -1,10 +1,7 @@
-"""Renews the role of a tie. Under a pin it also takes the role back, because the work cannot follow the role.
+"""Wins, renews and gives back the role of a tie."""
 
-Only earlier versions move a pinned role: their standbys take it over when its lease ends.
-"""
-
-from concurrent.futures import Future
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
 
@@ -12,90 +9,181 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Order
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.renewals import Renewals
-from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.run.renewals import Renewals, log_notices
+from polity_cli.run.run_locks import showing_command
+from polity_cli.run.work import Ended
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.node import RETRY_S, Node
+from polity_cli.units.supervisor.errands import Task
+from polity_cli.units.supervisor.leases import lease_of
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.rules.decision import RETRY_S
+from polity_cli.units.supervisor.rules.facts import RoleFacts
+from polity_cli.units.supervisor.stop_limit import StopLimit
+from polity_cli.units.supervisor.tie_run import TieRun
 
 _REASON = "its work is pinned here"
 
 
 class RoleKeeper:
-    def __init__(self, held: HeldRole, node: Node, *, is_inherited: bool) -> None:
-        self.holder = held.new_holder(inf)
-        due = held.due_now() if is_inherited else held
-        self.renewals = Renewals(due, self.holder, node.waker.wake, self._tolerates)
+    """Each method that returns a `Task` prepares one errand."""
+
+    def __init__(self, node: Node, new_run: Callable[[], TieRun]) -> None:
+        self.renewals: Renewals | None = None
+        self.work_term = 0
+        """The term that the members know. Under a pin the role may move on to later terms."""
         self._node = node
-        self._regaining: Future[Tenure | None] | None = None
-        self._closed = Stop()
+        self._new_run = new_run
+        self._run: TieRun | None = None
+        self._stop_limit: StopLimit | None = None
+        self._is_dropped = False
+        self._shown_command: ExitStack | None = None
 
     @property
     def held(self) -> HeldRole:
+        assert self.renewals is not None
         return self.renewals.held
 
     @property
-    def can_do_without_pin(self) -> bool:
-        """Whether the end of a pin would stop no work, except for a pause that somebody has asked for."""
-        if other := self.renewals.other_tenure:
-            return other.is_paused
-        return self.holder.is_fresh(boottime_s())
+    def environment(self) -> dict[str, str]:
+        """The variables of the members and of their checks."""
+        if self.renewals is None:
+            return {}
+        return {
+            "POLITY_ROLE": self.held.job.role,
+            "POLITY_NODE": self.held.node,
+            "POLITY_TERM": str(self.work_term),
+            "POLITY_SEAT": str(self.held.job.seat),
+        }
 
-    def start(self) -> None:
+    def facts(self) -> RoleFacts:
+        """Take the latest answers, and return what follows from them."""
+        run = self._run
+        if run is None:
+            return RoleFacts()
+        if self.renewals is None:
+            is_waiting = bool(run.news and run.steps.why_waiting)
+            return RoleFacts(news=run.news, is_waiting=is_waiting, has_won=run.steps.held is not None)
+        self.renewals.step()
+        log_notices(self.renewals.holder)
+        return RoleFacts(
+            lease=lease_of(self.renewals),
+            has_won=True,
+            unhealthy=self.renewals.holder.unhealthy,
+            stop_covered_s=self._stop_limit.covered_s if self._stop_limit else 0.0,
+            is_dropped=self._is_dropped,
+        )
+
+    def inherit(self, held: HeldRole, work_term: int, *, is_pinned: bool) -> None:
+        """Continue with the role of the program that this one has replaced."""
+        self._run = self._new_run()
+        self._run.steps.lock = held.lock
+        self._hold(held, held.due_now(), is_pinned=is_pinned)
+        self.work_term = work_term or held.tenure.term
+
+    def show_work(self) -> None:
+        """Let a lock or a job that a member starts find this role at work, until `close`."""
+        if self._shown_command is None:
+            self._shown_command = ExitStack()
+            self._shown_command.enter_context(showing_command(self.held.lock.name, self.work_term))
+
+    def close(self, _: object = None) -> None:
+        """Forget the run, and unlock the role on this node."""
+        if self._shown_command is not None:
+            self._shown_command.close()
+        if self._run is not None:
+            self._run.steps.close()
+        self._shown_command = None
+        self._run = None
+        self.renewals = None
+        self._stop_limit = None
+        self._is_dropped = False
+
+    # Winning
+
+    def standing(self) -> Task:
+        self._run = self._new_run()
+        return Task(self._run.acquire, self._on_stood)
+
+    def _on_stood(self, held: HeldRole | None) -> None:
+        if held is None:
+            self.close()
+        else:
+            self._hold(held, held, is_pinned=False)
+            self.work_term = held.tenure.term
+
+    def _hold(self, held: HeldRole, due: HeldRole, *, is_pinned: bool) -> None:
+        holder = held.new_holder(inf)
+        holder.is_pinned = is_pinned
+        self.renewals = Renewals(due, holder, self._node.waker.wake, self._tolerates)
         self.renewals.confirmer.start()
 
-    def step(self) -> Order:
-        """Take the latest answers, and return whether the work may go on."""
-        self._finish_regaining()
-        order = self.renewals.step()
-        if order is Order.GO_ON and self.holder.is_pinned:
-            self._begin_regaining()
-        return order
+    def _tolerates(self, tenure: Tenure) -> bool:
+        return self.renewals is not None and self.renewals.holder.is_pinned
 
-    def _begin_regaining(self) -> None:
-        other = self.renewals.other_tenure
-        if other and not other.is_paused and self._regaining is None:
-            role = self.held.job.role
-            logger.debug("%s: asks for the role, because term %d has left the pinned work", role, other.term)
-            self._regaining = self._node.in_background("regain", partial(self._regain, other))
+    def regaining(self) -> Task:
+        """Take the role back to its pinned work. Standbys of earlier versions take it when its lease ends."""
+        assert self.renewals is not None
+        assert self.renewals.other_tenure is not None
+        return Task(partial(_regain, self.held, self.renewals.other_tenure), self._on_regained)
 
-    def _finish_regaining(self) -> None:
-        if self._regaining is None or not self._regaining.done():
-            return
-        tenure = self._regaining.result()
-        self._regaining = None
-        if tenure is not None and not self._closed.is_set():
+    def _on_regained(self, tenure: Tenure | None) -> None:
+        if tenure is not None and self.renewals is not None:
             logger.info("%s takes %s back, because its work is pinned", tenure.holder, self.held.job.role)
             self.renewals = self.renewals.continued_in(tenure)
 
-    def close(self) -> None:
-        self._closed.set()
+    # Giving back
+
+    def extending_stop(self) -> Task:
+        self._stop_limit = self._stop_limit or StopLimit(self.held)
+        return Task(self._stop_limit.keep_extending)
+
+    def dropping(self, ended: Ended) -> Task:
+        held = self._stop_renewing()
+
+        def drop(stop: Stop) -> None:
+            try:
+                held.give_back(released=False, reason=self._with_cause(ended).reason)
+                self._is_dropped = True
+            except PolityError:
+                stop.wait(RETRY_S)
+
+        logger.debug("%s: gives the role back early, because the stop is blocked", held.job.role)
+        return Task(drop)
+
+    def releasing(self, ended: Ended) -> Task:
+        assert self._run is not None
+        steps = self._run.steps
+        held = self._stop_renewing()
+        return Task(lambda _: steps.release(held, self._with_cause(ended)), self.close)
+
+    def _stop_renewing(self) -> HeldRole:
+        assert self.renewals is not None
         self.renewals.confirmer.stop()
+        return self.renewals.held
 
-    def _tolerates(self, tenure: Tenure) -> bool:
-        return self.holder.is_pinned
+    def _with_cause(self, ended: Ended) -> Ended:
+        """Add who has asked for the stop, if anybody has. This may ask systemd, and take long."""
+        if ended.stopped_by and not ended.stop_cause:
+            return ended._replace(stop_cause=self._node.control.stop_cause())
+        return ended
 
-    def _regain(self, other: Tenure) -> Tenure | None:
-        """Return this node's new tenure, or None after a pause for the next attempt."""
-        held = self.held
-        role = held.job.role
-        deadline = Deadline(QUERY_TIMEOUT_S)
-        with suppress(PolityError), held.session(QUERY_TIMEOUT_S, self._closed) as session:
-            if other.is_vacant:
-                outcome = session.elect(role, leased=True, reason=_REASON, deadline=deadline)
-            else:
-                outcome = session.transfer(
-                    role,
-                    held.node,
-                    term=other.term,
-                    anew=True,
-                    leased=True,
-                    reason=_REASON,
-                    deadline=deadline,
-                )
-            if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
-                return outcome.tenure
-        self._closed.wait(RETRY_S)
-        return None
+
+def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
+    """Return this node's new tenure, or None after a pause for the next attempt."""
+    role = held.job.role
+    logger.debug("%s: asks for the role, because term %d has left the pinned work", role, other.term)
+    deadline = Deadline(QUERY_TIMEOUT_S)
+    with suppress(PolityError), held.session(QUERY_TIMEOUT_S, stop) as session:
+        if other.is_vacant:
+            outcome = session.elect(role, leased=True, reason=_REASON, deadline=deadline)
+        else:
+            outcome = session.transfer(
+                role, held.node, term=other.term, anew=True, leased=True, reason=_REASON, deadline=deadline
+            )
+        if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
+            return outcome.tenure
+    stop.wait(RETRY_S)
+    return None

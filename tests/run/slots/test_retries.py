@@ -9,7 +9,7 @@ from polity_cli.consensus.tenure import VACANT, exited_claim
 from polity_cli.run import reasons, runner
 from polity_cli.run.slots.retries import has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
-from polity_cli.units.supervisor import term
+from polity_cli.units.supervisor.rules import working
 from tests.run.slots.test_runs import log
 
 
@@ -39,7 +39,7 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
 
 def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
     assert "self._lose(WATCHDOG_KILLED)" in inspect.getsource(runner)
-    assert "reasons.LOCK_LOST" in inspect.getsource(term)
+    assert "reasons.LOCK_LOST" in inspect.getsource(working)
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:

@@ -1,0 +1,81 @@
+"""The records between a supervisor and its `Group`: what it wants of the members, and what it sees."""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from polity_cli.units.members.look import Look, Patrol
+
+
+class Duty(Enum):
+    LEAVE = auto()
+    """Change nothing."""
+    PATROL = auto()
+    """No member should be here. Clear the traces of a stop, and look for strays."""
+    RUN = auto()
+    """Give the permit, and look at the units."""
+    STOP = auto()
+    """Take the permit away, and remove the members."""
+    LET_GO = auto()
+    """Make the addresses permanent, and keep the supervisor's end from ending the units."""
+
+
+class Start(NamedTuple):
+    unit: str
+    words: tuple[str, ...] = ("start",)
+    """The verb of `systemctl`, and its options."""
+
+
+class Wish(NamedTuple):
+    """What one step of the supervisor wants of the members."""
+
+    duty: Duty = Duty.LEAVE
+
+    # For RUN
+    turns: frozenset[str] | None = None
+    """The named units that anybody may start. None leaves that as it is."""
+    starts: tuple[Start, ...] = ()
+    crashed: str = ""
+    """A unit whose restart in place is to be counted."""
+    remains: str = ""
+    """A crashed service whose remaining processes must end."""
+    since_s: float = 0.0
+    """Nobody asks why a service has gone down before this time, by `time.monotonic`."""
+    looks_again: bool = False
+
+    # For STOP
+    is_sick: bool = False
+    hurries: bool = False
+    kills: bool = False
+
+
+class StopFacts(NamedTuple):
+    """How far a `Removal` has come."""
+
+    is_gone: bool = False
+    left: str = ""
+    is_unchecked: bool = False
+    is_under_way: bool = True
+    is_stuck: bool = False
+
+
+class MemberFacts(NamedTuple):
+    duty: Duty
+    now_s: float
+    """By `time.monotonic`, which is systemd's clock."""
+    look: Look | None
+    """The latest under RUN."""
+    patrol: Patrol | None
+    """The latest under PATROL."""
+    stop: StopFacts
+    is_current: bool
+    """Whether the look has begun after all that the supervisor has asked for."""
+    is_silent: bool
+    """Whether systemd, an engine or a disk has long kept a look waiting."""
+    are_addresses_set: bool
+    cleared: str
+    """The service of `Wish.remains`, once it can start again."""
+    refusals: Mapping[str, str]
+    """The error of each unit whose latest start systemd has refused."""
+    restarts: Mapping[str, int]
+    """The restarts in place of the last ten minutes."""

@@ -1,0 +1,104 @@
+"""What one look has shown of a tie's units, and what follows from that alone. These rules are pure."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from polity_cli.system.systemd import State, is_down, names_in
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.states import awaits_restart, is_dying, is_running, is_task, time_of
+
+
+class Look(NamedTuple):
+    """The look of a holder. It is not atomic: systemd answers for one unit after the other."""
+
+    definition: Definition
+    states: Mapping[str, State]
+    """Of the named units and their followers."""
+    sights: Mapping[str, Sight]
+    jobs: Mapping[str, str]
+    """What is queued for each named service that is not down, such as start or stop."""
+    failed_needs: Mapping[str, str]
+    """For a service that goes or has gone down: the unit whose failure has taken it along."""
+    hidden: tuple[str, ...]
+    """A service, and a mount that hides its open files."""
+
+    def followers_of(self, unit: str) -> list[str]:
+        """Return the followers that start with a named unit. A job of a timer is none of them."""
+        followers = self.states.keys() - self.definition.units
+        return sorted(followers.intersection(names_in(self.states[unit]["Wants"])))
+
+    def has_crashed(self, unit: str) -> bool:
+        state = self.states[unit]
+        return awaits_restart(state) or is_dying(state) or bool(self.sights[unit].lost)
+
+    def has_dropped_out(self, follower: str, leader: str) -> bool:
+        """Return whether a follower that should last has run since its leader's start, and runs no longer."""
+        state = self.states[follower]
+        if is_running(state) or is_task(state) or state["ConditionResult"] == "no":
+            return False
+        return time_of(state, "ActiveExit") > time_of(self.states[leader], "InactiveExit")
+
+    def services_below(self, mount: str) -> list[str]:
+        """Return the services whose files a start of this unit would hide."""
+        if not is_down(self.states[mount]):
+            return []
+        later = [unit for unit in self.definition.services if mount in self.definition.mounts_before(unit)]
+        return [unit for unit in later if not self._is_at_rest(unit)]
+
+    @property
+    def without_mount(self) -> tuple[str, ...]:
+        """A service that runs without an earlier mount, and that mount; empty if none does."""
+        for mount in self.definition.mounts:
+            for service in self.services_below(mount):
+                if self.states[service]["ActiveState"] != "deactivating" and self.jobs.get(service) != "stop":
+                    return service, mount
+        return self.hidden
+
+    @property
+    def why_not_up(self) -> str:
+        """The first unit that is not seen to be up, with the evidence; "" if all are."""
+        for unit in self.definition.units:
+            if not is_running(self.states[unit]):
+                return f"{unit} is {self.states[unit]['ActiveState']}"
+            for name in [unit, *self.followers_of(unit)]:
+                if self.has_dropped_out(name, unit):
+                    return f"{name} is {self.states[name]['ActiveState']}"
+                if evidence := self.sights[name].lost or self.sights[name].doubt:
+                    return evidence
+        return "{} runs without {}".format(*self.hidden) if self.hidden else ""
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a named unit is down, and nothing is starting."""
+        units = self.definition.units
+        if any(self.states[unit]["Job"] and self.jobs.get(unit) != "stop" for unit in units):
+            return False
+        return any(not is_running(self.states[unit]) or self.sights[unit].lost for unit in units)
+
+    def latest_s(self, *events: str) -> float:
+        """Return when one of these events has last happened to a unit that should last."""
+        names = list(self.definition.units)
+        for unit in self.definition.units:
+            names += [name for name in self.followers_of(unit) if not is_task(self.states[name])]
+        states = [self.states[name] for name in names]
+        # A start that systemd has skipped is none.
+        started = [state for state in states if is_running(state) or state["ConditionResult"] != "no"]
+        return max((time_of(state, event) for state in started for event in events), default=0.0)
+
+    def _is_at_rest(self, service: str) -> bool:
+        return is_down(self.states[service]) or awaits_restart(self.states[service])
+
+
+class Patrol(NamedTuple):
+    """The look of a node on which no member should be."""
+
+    stray: str = ""
+    """What is here all the same. It is "" also if systemd cannot be asked, so that is no proof."""
+    tried_s: float = 0.0
+    """See `tried_s`."""
+
+
+def tried_s(definition: Definition, states: Mapping[str, State]) -> float:
+    """Return when anything has last tried to start a service. Each attempt tests the unit's conditions."""
+    return max((time_of(states[unit], "Condition") for unit in definition.services), default=0.0)

@@ -1,0 +1,98 @@
+"""Makes the looks of one term: the states of the units, and all else that the rules must know of them."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from math import inf
+from time import monotonic
+
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.members.look import Look
+from polity_cli.units.members.members import Members
+from polity_cli.units.members.observer import Observer
+from polity_cli.units.members.states import awaits_restart, is_running, is_up, time_of
+
+_NEEDS = ("Requires", "BindsTo", "PartOf")
+_OF_NEEDS = ("ActiveState", "SubState", "ActiveExitTimestampMonotonic", "InactiveExitTimestampMonotonic")
+
+
+class Lookout:
+    def __init__(self, members: Members, observer: Observer) -> None:
+        self._members = members
+        self._definition = members.definition
+        self._observer = observer
+        self._latest: Look | None = None
+        self._well_s: dict[str, float] = {}
+        """When each service was last seen to be up."""
+        self._listed: list[str] = []
+
+    def look(self, since_s: float) -> Look:
+        """Look at the units. For `since_s`, see `Wish`. Raises Unfit, OSError."""
+        began_s = monotonic()
+        states = self._observer.look()
+        self._list_for_last_resort()
+        if self._latest is None or states is not self._latest.states:
+            self._well_s |= {unit: began_s for unit in self._definition.services if is_up(states[unit])}
+            jobs = self._jobs(states)
+            needs = self._failed_needs(states, jobs, since_s)
+            self._latest = Look(self._definition, states, {}, jobs, needs, self._hidden(states))
+        sights = {name: self._members.sight(name, state) for name, state in states.items()}
+        return self._latest._replace(sights=sights)
+
+    def _list_for_last_resort(self) -> None:
+        if self._members.names != self._listed:
+            with suppress(OSError):  # the next look tries again
+                self._members.list_for_last_resort()
+                self._listed = self._members.names
+
+    def _jobs(self, states: Mapping[str, State]) -> dict[str, str]:
+        """Ask for the types of jobs, except during a plain start: each question costs a process."""
+        jobs = {}
+        for unit in self._definition.services:
+            state = states[unit]
+            is_starting = state["ActiveState"] == "activating" and not awaits_restart(state)
+            if state["Job"] and not (is_down(state) or is_starting):
+                jobs[unit] = systemd.job_type(unit)
+        return jobs
+
+    def _failed_needs(
+        self, states: Mapping[str, State], jobs: Mapping[str, str], since_s: float
+    ) -> dict[str, str]:
+        found = {}
+        for unit in self._definition.services:
+            state = states[unit]
+            has_gone_down = is_down(state) and not state["Job"] and time_of(state, "InactiveEnter") > since_s
+            if (has_gone_down or jobs.get(unit) == "stop") and (needed := self._failed_need(unit, state)):
+                found[unit] = needed
+        return found
+
+    def _failed_need(self, unit: str, state: State) -> str:
+        """Return a needed unit that has ended first, or has not come back from a restart.
+
+        If a person stops such a unit, it ends second.
+        """
+        well_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
+        left_s = _stop_began_s(state)
+        for name, other in systemd.closure([unit], _NEEDS, _OF_NEEDS).items():
+            has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s
+            has_failed = other["ActiveState"] == "failed" or awaits_restart(other)
+            has_failed_later = has_failed and time_of(other, "InactiveExit") > left_s
+            if name != unit and (has_ended_first or has_failed_later):
+                return name
+        return ""
+
+    def _hidden(self, states: Mapping[str, State]) -> tuple[str, ...]:
+        for service in self._definition.services:
+            for mount in self._definition.mounts_before(service):
+                both_run = is_running(states[service]) and is_running(states[mount])
+                came_later = time_of(states[mount], "ActiveEnter") > time_of(states[service], "InactiveExit")
+                if both_run and came_later and self._members.has_hidden_files(service, mount):
+                    return service, mount
+        return ()
+
+
+def _stop_began_s(state: State) -> float:
+    """Return the time by which a stop had begun. systemd notes the beginning only for a unit that was up."""
+    if time_of(state, "ActiveExit") > time_of(state, "InactiveExit"):
+        return time_of(state, "ActiveExit")
+    return time_of(state, "InactiveEnter") if is_down(state) else inf

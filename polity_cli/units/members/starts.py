@@ -1,0 +1,270 @@
+"""Decides which units the holder starts, and when one of them is down for good. These rules are pure.
+
+- A named unit starts once those before it are up. One that runs already is accepted as it is.
+- No mount starts over a service that comes after it.
+- Under a pin nothing is judged, and only a person's start starts anything.
+
+All that polity remembers is in `Progress`, so a first start, an adoption, a replacement of the supervisor and
+the end of a pin differ only in what they see. All times are by systemd's clock.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from enum import StrEnum
+from types import MappingProxyType
+from typing import NamedTuple
+
+from polity_cli.system.systemd import is_down
+from polity_cli.units.members.duty import Duty, MemberFacts, Start, Wish
+from polity_cli.units.members.judge import Ending, Verdict, judge_down_service, judge_unit, why_follower_ended
+from polity_cli.units.members.look import Look
+from polity_cli.units.members.states import (
+    awaits_restart,
+    has_main_ended_first,
+    is_running,
+    is_task,
+    is_up,
+    time_of,
+)
+
+_RESTART = ("restart",)
+_MOST_OWN_RESTARTS = 2
+"""How often a follower may use its own Restart= without running steadily in between."""
+_STEADY_S = 60.0
+"""A follower that has run this long has left its loop of restarts, as a service has for `polity status`."""
+
+
+class Stage(StrEnum):
+    """A supervisor hands these values to its replacement, so they must not change."""
+
+    DUE = "due"
+    """polity has yet to start the unit."""
+    STARTED = "started"
+    CRASHED = "crashed"
+    """The unit waits for a restart in place, which is counted already."""
+
+
+class Mark(NamedTuple):
+    stage: Stage
+    since_s: float
+
+
+class Progress(NamedTuple):
+    marks: Mapping[str, Mark] = MappingProxyType({})
+    """For each named unit."""
+    suspects: frozenset[str] = frozenset()
+    """The followers that one look has found ended. A look is not atomic, so a second one must agree."""
+    own_restarts: Mapping[str, int] = MappingProxyType({})
+    """systemd's count for each follower, when that last ran steadily."""
+
+    @staticmethod
+    def all_due(units: Iterable[str], now_s: float) -> "Progress":
+        return Progress(dict.fromkeys(units, Mark(Stage.DUE, now_s)))
+
+    def marked(self, unit: str, stage: Stage, since_s: float) -> "Progress":
+        return self._replace(marks={**self.marks, unit: Mark(stage, since_s)})
+
+    def with_stage(self, stage: Stage) -> list[str]:
+        return [unit for unit, mark in self.marks.items() if mark.stage is stage]
+
+
+class Step(NamedTuple):
+    progress: Progress
+    wish: Wish = Wish(Duty.RUN)
+    end: Verdict | None = None
+    """Why the term must end."""
+    warning: str = ""
+
+
+def next_step(progress: Progress, look: Look, facts: MemberFacts) -> Step:
+    """Return what to do after a current look, without a pin."""
+    step = _accept(progress, look)
+    if not step.wish.starts:
+        step = _judge(step.progress, look, facts)
+    due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(look.states[unit])]
+    return _with_turns(step, look, but=due)
+
+
+def is_stopped_by_person(progress: Progress, look: Look) -> bool:
+    """Return whether a person's stop of a service is under way or done."""
+    for unit in look.definition.services:
+        if progress.marks[unit].stage is Stage.DUE or unit in look.failed_needs:
+            continue
+        if look.jobs.get(unit) == "stop":
+            return True
+    return any(verdict.ending is Ending.STOPPED for verdict in _verdicts(progress, look, {}))
+
+
+def _with_turns(step: Step, look: Look, but: Iterable[str] = ()) -> Step:
+    harmless = frozenset(unit for unit in look.definition.units if not look.services_below(unit))
+    return step._replace(wish=step.wish._replace(turns=harmless.difference(but)))
+
+
+def _starting(progress: Progress, start: Start, now_s: float) -> Step:
+    return Step(progress.marked(start.unit, Stage.STARTED, now_s), Wish(Duty.RUN, starts=(start,)))
+
+
+# Without a pin
+
+
+def _accept(progress: Progress, look: Look) -> Step:
+    """Count the units as started that run, or have run, without polity's start."""
+    starts: list[Start] = []
+    for unit, mark in progress.marks.items():
+        state = look.states[unit]
+        if mark.stage is Stage.STARTED or look.has_crashed(unit):
+            continue
+        if is_running(state) or _was_stopped_since(unit, mark.since_s, look):
+            progress = progress.marked(unit, Stage.STARTED, time_of(state, "ActiveEnter"))
+        elif state["ActiveState"] == "activating":
+            progress = progress.marked(unit, Stage.STARTED, time_of(state, "Condition"))
+        if is_up(state):
+            starts += _missing_followers(unit, look)
+    return Step(progress, Wish(Duty.RUN, starts=tuple(starts)))
+
+
+def _was_stopped_since(unit: str, since_s: float, look: Look) -> bool:
+    state = look.states[unit]
+    is_last_event = time_of(state, "ActiveExit") > max(since_s, time_of(state, "Condition"))
+    has_ended_by_itself = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
+    return is_last_event and not has_ended_by_itself
+
+
+def _missing_followers(leader: str, look: Look) -> Iterator[Start]:
+    for name in look.followers_of(leader):
+        state = look.states[name]
+        is_missing = state["ActiveState"] == "failed" or not (is_running(state) or is_task(state))
+        if is_missing or look.sights[name].lost:
+            yield _start_of(name, look)
+
+
+def _start_of(name: str, look: Look) -> Start:
+    return Start(name, _RESTART) if look.has_crashed(name) else Start(name)
+
+
+def _judge(progress: Progress, look: Look, facts: MemberFacts) -> Step:
+    """Act on the first failure, or else on a person's stop, or else go on with the starts."""
+    verdicts = list(_verdicts(progress, look, facts.refusals))
+    failures = [verdict for verdict in verdicts if verdict.ending is not Ending.STOPPED]
+    if verdicts:
+        return _after((failures or verdicts)[0], progress, look, facts)
+    progress, verdict = _judge_followers(progress, look, facts.now_s)
+    if verdict is not None:
+        return _after(verdict, progress._replace(suspects=frozenset()), look, facts)
+    if progress.suspects:
+        return Step(progress, Wish(Duty.RUN, looks_again=True))
+    if not facts.are_addresses_set or is_stopped_by_person(progress, look):
+        return Step(progress)
+    return _start_next(progress, look, facts)
+
+
+def _verdicts(progress: Progress, look: Look, refusals: Mapping[str, str]) -> Iterator[Verdict]:
+    for unit, mark in progress.marks.items():
+        state = look.states[unit]
+        verdict = None
+        if mark.stage is Stage.STARTED:
+            verdict = judge_unit(unit, mark.since_s, look, refusals.get(unit, ""))
+        elif mark.stage is Stage.CRASHED and is_down(state) and not state["Job"]:
+            verdict = judge_down_service(unit, look)
+        if verdict is not None:
+            yield verdict
+
+
+def _judge_followers(progress: Progress, look: Look, now_s: float) -> tuple[Progress, Verdict | None]:
+    suspects = set()
+    own_restarts = dict(progress.own_restarts)
+    leaders = [unit for unit in progress.with_stage(Stage.STARTED) if is_up(look.states[unit])]
+    for leader in leaders:
+        for name in look.followers_of(leader):
+            if why := why_follower_ended(name, leader, look):
+                if name in progress.suspects:
+                    return progress, Verdict(Ending.CRASHED, name, why)
+                suspects.add(name)
+            state = look.states[name]
+            count = int(state["NRestarts"] or 0)
+            is_steady = is_up(state) and now_s > time_of(state, "ActiveEnter") + _STEADY_S
+            own_restarts[name] = count if is_steady else min(count, own_restarts.get(name, count))
+            if count > own_restarts[name] + _MOST_OWN_RESTARTS:
+                return progress, Verdict(Ending.FAILED, name, f"{name} restarts again and again")
+    return progress._replace(suspects=frozenset(suspects), own_restarts=own_restarts), None
+
+
+def _after(verdict: Verdict, progress: Progress, look: Look, facts: MemberFacts) -> Step:
+    """Plan a restart in place, if one is left and may help. Otherwise end the term."""
+    unit = verdict.unit
+    if verdict.ending is Ending.TAKEN_ALONG:
+        return _judge(progress.marked(unit, Stage.DUE, facts.now_s), look, facts)
+    if verdict.ending is not Ending.CRASHED:
+        return Step(progress, end=verdict)
+    count = facts.restarts.get(unit, 0)
+    limit = look.definition.restarts or 0
+    if count >= limit:
+        return Step(progress, end=_with_count(verdict, count))
+    warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
+    wish = Wish(Duty.RUN, crashed=unit, looks_again=True)
+    if unit not in progress.marks:
+        return Step(progress, wish._replace(starts=(_start_of(unit, look),)), warning=warning)
+    stage = Stage.CRASHED if look.has_crashed(unit) else Stage.DUE
+    return Step(progress.marked(unit, stage, facts.now_s), wish, warning=warning)
+
+
+def _with_count(verdict: Verdict, count: int) -> Verdict:
+    if not count:
+        return verdict
+    restarts = "1 restart" if count == 1 else f"{count} restarts"
+    return verdict._replace(why=f"{verdict.why}, after {restarts} in ten minutes")
+
+
+def _start_next(progress: Progress, look: Look, facts: MemberFacts) -> Step:
+    """Start the first unit that is not up, unless it is busy."""
+    for unit, mark in progress.marks.items():
+        state = look.states[unit]
+        if mark.stage is Stage.STARTED:
+            if is_up(state):
+                continue
+        elif look.has_crashed(unit) and facts.cleared != unit:
+            return Step(progress, Wish(Duty.RUN, remains=unit))
+        elif look.has_crashed(unit) or (is_down(state) and not look.services_below(unit)):
+            return _starting(progress, _start_of(unit, look), facts.now_s)
+        break
+    return Step(progress)
+
+
+# Under a pin
+
+
+def next_pinned_step(progress: Progress, look: Look, now_s: float) -> Step:
+    """Complete a person's start that systemd cannot. A unit is STARTED only while polity's own job lasts."""
+    for unit, mark in progress.marks.items():
+        state = look.states[unit]
+        if mark.stage is not Stage.DUE and not state["Job"]:
+            progress = progress.marked(unit, Stage.DUE, max(mark.since_s, time_of(state, "Condition")))
+    step = Step(progress)
+    for unit in progress.with_stage(Stage.DUE):
+        if not step.wish.starts:
+            step = _complete_start(unit, step.progress, look, now_s)
+    return _with_turns(step, look)
+
+
+def _complete_start(unit: str, progress: Progress, look: Look, now_s: float) -> Step:
+    state = look.states[unit]
+    if awaits_restart(state) and look.jobs.get(unit) == "start":  # it would wait for RestartSec=
+        return Step(progress, Wish(Duty.RUN, starts=(Start(unit, (*_RESTART, "--job-mode=fail")),)))
+    asked_s = time_of(state, "Condition")
+    was_skipped = is_down(state) and not state["Job"] and state["ConditionResult"] == "no"
+    if not was_skipped or asked_s <= progress.marks[unit].since_s:
+        return Step(progress)
+    units = look.definition.units
+    mounts = look.definition.mounts_before(unit)
+    for needed in units[: units.index(mounts[-1]) + 1] if mounts else ():
+        other = look.states[needed]
+        # systemd orders the service after the last mount, and a person can cancel a start that is queued.
+        if is_up(other) or (needed == mounts[-1] and other["ActiveState"] == "activating"):
+            continue
+        if other["Job"]:
+            return Step(progress)
+        has_had_its_try = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
+        if has_had_its_try or look.services_below(needed):
+            warning = f"{unit} does not start, because {needed} is not up"
+            return Step(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
+        return _starting(progress, _start_of(needed, look), now_s)
+    return _starting(progress, Start(unit), now_s)

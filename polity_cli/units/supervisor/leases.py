@@ -1,0 +1,27 @@
+"""What a supervisor does alike for its role and its work lock."""
+
+from polity_cli.run.renewals import Renewals
+from polity_cli.system.clock import boottime_s
+from polity_cli.units.supervisor.rules.facts import Lease
+
+
+def lease_of(renewals: Renewals) -> Lease:
+    held = renewals.held
+    holder = renewals.holder
+    return Lease(
+        name=held.job.role,
+        seat=held.job.seat,
+        tenure=held.tenure,
+        bounds=held.job.bounds,
+        deadline_s=holder.deadline_s,
+        has_deadline=not holder.is_pinned,
+        is_fresh=holder.is_fresh(boottime_s()),
+        lost=holder.lost,
+        other_tenure=renewals.other_tenure,
+    )
+
+
+def set_deadline(renewals: Renewals | None, *, applies: bool) -> None:
+    """Suspend the deadline for a pin, or let it apply."""
+    if renewals is not None and not renewals.holder.lost:
+        renewals.holder.is_pinned = not applies

@@ -1,0 +1,168 @@
+"""Says what a supervisor does: to systemd, to commands, in the node's report, and to the voters."""
+
+from contextlib import suppress
+from functools import partial
+from logging import DEBUG
+
+from polity_cli.errors import PolityError
+from polity_cli.run import pins
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.reporter import Reporter
+from polity_cli.run.unfit import UnfitStandby
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.units.supervisor.errands import Task
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.record import Mode, Record
+from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Showing
+from polity_cli.units.supervisor.rules.facts import Facts
+from polity_cli.version import __version__
+from polity_cli.wire.report import Phase
+
+_AT_WORK = (Mode.RUNNING, Mode.PINNED)
+
+
+class StatusPublisher:
+    def __init__(self, node: Node) -> None:
+        definition = node.definition
+        self.reporter = Reporter(node.client, node.job, definition.members, definition.fence_kind)
+        self.reporter.describe(can_reload=True, version=__version__, options=node.options)
+        self._node = node
+        self._unfit = UnfitStandby(Frontend())
+        self._has_withdrawn = False
+        self._showing = Showing("")
+        self._record: Record | None = None
+        self._fields: dict[str, object] = {}
+
+    def publish(self, decision: Decision, facts: Facts) -> None:
+        """Send what has changed. Never waits."""
+        self._report_phase(decision, facts)
+        self._report_end(decision, facts)
+        fields = _fields_of(decision, facts)
+        if fields != self._fields:
+            self._fields = fields
+            self.reporter.describe(**fields)
+        record = _record_of(decision, facts)
+        if record != self._record:
+            self._record = record
+            self._node.control.publish(record)
+        self.show(decision.showing)
+
+    def show(self, showing: Showing) -> None:
+        """Set the line of `systemctl status`, and log it if it is new."""
+        is_new = showing.text != self._showing.text
+        if is_new or (showing.level > DEBUG and showing.level != self._showing.level):
+            logger.log(showing.level, "%s", showing.text)
+        if is_new:
+            with suppress(OSError):
+                self._node.notify(f"STATUS={' '.join(showing.text.split())}")
+        self._showing = showing
+
+    def _report_phase(self, decision: Decision, facts: Facts) -> None:
+        showing = decision.showing
+        is_at_work = decision.state.mode in _AT_WORK
+        if is_at_work and self._record is not None and self._record.mode not in _AT_WORK:
+            role, _ = facts.leases
+            self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # the wait was no part of the start
+        if self._showing.phase is Phase.UP and showing.phase is Phase.STARTING:
+            logger.info("%s does not count as up: %s", facts.job.role, showing.why)
+        if showing.phase is not None:
+            self.reporter.tell(showing.phase, "" if is_at_work else showing.why)
+
+    def _report_end(self, decision: Decision, facts: Facts) -> None:
+        stopping = decision.state.stopping
+        if facts.role.lease is None:
+            return
+        if stopping.is_excused:
+            self.reporter.excuse_start()
+        if stopping.ended.has_lost_quorum:  # now, because the silent voters delay the end of the term
+            self.reporter.on_lost_quorum(facts.role.lease.tenure.term)
+
+    def on_reload_error(self, why: str) -> None:
+        logger.error("the supervisor was not replaced, and keeps working: %s", why)
+        self.reporter.describe(reload_error=why)
+
+    # These need the agent or the voters, and may take long.
+
+    def connect(self, role: str, *, has_replaced: bool) -> None:
+        """Connect to the agent where no run would, and answer the command that waits for a replacement."""
+        is_connected = self._try_to_connect(role)
+        if has_replaced:
+            self._node.control.announce()
+        while not is_connected and not self._node.ending.wait(RETRY_S):
+            is_connected = self._try_to_connect(role)
+
+    def _try_to_connect(self, role: str) -> bool:
+        with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            self.reporter.connect(session, role)
+            return True
+        return False
+
+    def reading_pin(self, seat: str, lock: HeldRole) -> Task:
+        return Task(partial(self._report_pin_reason, seat, lock))
+
+    def _report_pin_reason(self, seat: str, lock: HeldRole, stop: Stop) -> None:
+        """Keep the pin's reason in the report, where `polity status` finds it without a quorum."""
+        with suppress(PolityError), lock.session(QUERY_TIMEOUT_S, stop) as session:
+            if pin := pins.pin_in(session, seat, lock.tenure, Deadline(QUERY_TIMEOUT_S)):
+                self.reporter.describe(pin_reason=pin.reason)
+        stop.wait()
+        self.reporter.describe(pin_reason="")
+
+    def withdraw_earlier_note(self) -> None:
+        """Withdraw a note that an earlier supervisor may have left, unless this one has done so."""
+        node = self._node
+        if self._has_withdrawn:
+            return
+        self._has_withdrawn = True
+        with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
+            self._unfit.withdraw_earlier(session, node.job.role)
+
+    def keep_note(self, stop: Stop) -> None:
+        """Keep a note on why this node does not stand by, and give back seats that were transferred here.
+
+        The note is for nodes with a hook, which have no report.
+        """
+        noted = ""
+        while not stop.is_set():
+            note = self._showing.note
+            self._tell_voters(note, is_new=note != noted)
+            noted = note
+            stop.wait(RETRY_S)
+        if self._unfit.is_noted:
+            self._tell_voters("", is_new=True)
+
+    def _tell_voters(self, note: str, *, is_new: bool) -> None:
+        with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            self.reporter.connect(session, self._node.job.role)
+            if is_new:
+                self._unfit.withdraw(session)
+            if note:
+                self._unfit.on_unfit(session, self._node.job, note)
+
+
+def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
+    """Return the fields of the report. `polity pin` and `polity unpin` wait for `lock_term`."""
+    is_at_work = decision.state.mode in _AT_WORK
+    fields: dict[str, object] = {
+        "is_pinned": not decision.timers.has_deadline,
+        "lock_term": decision.state.lock_term if is_at_work else 0,
+        "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
+        "without_mount": decision.showing.without_mount,
+        "is_down": decision.showing.is_down,
+    }
+    if facts.role.lease is not None:
+        fields["term"] = facts.role.lease.tenure.term
+    return fields
+
+
+def _record_of(decision: Decision, facts: Facts) -> Record:
+    mode = decision.state.mode
+    seat = facts.role.lease.seat if facts.role.lease else 1
+    record = Record(mode, decision.showing.text, seat, facts.role.is_waiting)
+    if mode is Mode.BLOCKED:
+        return record._replace(left=facts.members.stop.left, is_unchecked=facts.members.stop.is_unchecked)
+    return record

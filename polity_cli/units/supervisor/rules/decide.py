@@ -1,0 +1,37 @@
+"""Finds the next decision, by the function of the supervisor's mode."""
+
+from collections.abc import Callable
+from logging import DEBUG
+
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules import ending, idle, obedience, working
+from polity_cli.units.supervisor.rules.decision import Decision, Remark, State, Transition
+from polity_cli.units.supervisor.rules.facts import Facts
+
+RULES: dict[Mode, Callable[[State, Facts], Decision | Transition]] = {
+    Mode.UNFIT: idle.unfit,
+    Mode.STANDING_BY: idle.standing_by,
+    Mode.ADOPTING: idle.adopting,
+    Mode.WITHDRAWING: idle.withdrawing,
+    Mode.STOPPED: idle.stopped,
+    Mode.AWAITING_LOCK: idle.awaiting_lock,
+    Mode.RUNNING: working.running,
+    Mode.PINNED: working.pinned,
+    Mode.STOPPING: ending.stopping,
+    Mode.BLOCKED: ending.blocked,
+    Mode.RELEASING: ending.releasing,
+    Mode.HANDING_OVER: ending.handing_over,
+    Mode.LET_GO: ending.let_go,
+    Mode.ENDED: ending.ended,
+}
+
+
+def decide(state: State, facts: Facts) -> Decision:
+    """Follow the transitions to the mode that fits the facts, and return its decision."""
+    remarks: list[Remark] = []
+    result = RULES[state.mode](idle.after_start_by_person(state, facts), facts)
+    while isinstance(result, Transition):
+        remarks += [Remark(DEBUG, f"{facts.job.role}: {result.why}"), *result.remarks]
+        result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
+    decision = result._replace(remarks=(*remarks, *result.remarks))
+    return obedience.answered_in_time(decision, facts)

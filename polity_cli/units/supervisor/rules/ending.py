@@ -1,0 +1,234 @@
+"""The modes that end a term, or clear a node without one: stop, check, disarm, and only then give back."""
+
+import signal
+from logging import ERROR, INFO
+
+from polity_cli.run import reasons
+from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
+from polity_cli.run.work import Ended
+from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.members.removal import BLOCKED_S
+from polity_cli.units.supervisor.orders import LetGo
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules import deadlines, obedience
+from polity_cli.units.supervisor.rules.decision import (
+    NO_TIMERS,
+    RETRY_S,
+    Decision,
+    Errand,
+    Remark,
+    Showing,
+    State,
+    Stopping,
+    Timers,
+    Transition,
+)
+from polity_cli.units.supervisor.rules.facts import Facts
+from polity_cli.wire.report import STEADY_S, Phase
+
+ASKED = Ended(0, stopped_by=signal.SIGTERM)
+"""The end of work that a person or a shutdown has stopped. It is not finished."""
+FOR_NEW_LINE = ASKED._replace(stop_cause=reasons.CHANGED)
+_WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)
+SLOW_STOP_S = 90.0
+"""Any stop that takes longer is reported. It is systemd's default limit."""
+_LAST_ATTEMPTS = 2
+"""To give the lock back, if the supervisor must end. Its successor tries again."""
+_MAY_GET_LOCK = (Errand.TAKE_LOCK, Errand.RESUME_LOCK)
+_BEFORE_GIVING_BACK = (*_MAY_GET_LOCK, Errand.NOTE_UNFIT, Errand.DROP_ROLE, Errand.REGAIN_ROLE)
+
+
+# The ways into a stop
+
+
+def lost(why: str) -> Ended:
+    return Ended(ROLE_LOST, lost=why)
+
+
+def clear(state: State, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -> Transition:
+    """End whatever is here although this process has started nothing."""
+    # If the fence is armed, an earlier supervisor has died at work, and the reset is near.
+    limit_s = 0 if facts.timers.is_armed else facts.job.bounds.longest_s
+    stopping = Stopping(ended, facts.now_s, facts.now_s + limit_s)
+    return Transition(Mode.STOPPING, state._replace(stopping=stopping), f"clears the node, because {why}")
+
+
+def fail(state: State, facts: Facts, why: str) -> Transition:
+    role, _ = facts.leases
+    remark = Remark(ERROR, f"{role.tenure.holder} gives {role.text} back: {why}")
+    return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark)
+
+
+def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Remark) -> Transition:
+    """End a term.
+
+    The work lock keeps other supervisors waiting, so a stop gets the units' own time. But a plain tie may
+    also have standbys that ignore the lock, and wait only for the lease of the role.
+    """
+    role, lock = facts.leases
+    keeps_pin = state.mode is Mode.PINNED and not lock.lost
+    has_own_time = keeps_pin or not facts.definition.is_plain
+    was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
+    stopping = Stopping(
+        ended,
+        began_s=facts.now_s,
+        kill_at_s=facts.now_s + facts.definition.patience_s if has_own_time else role.covered_until_s,
+        may_last=not (has_own_time or ended.unhealthy),
+        is_sick=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
+        is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
+        ends_work=not keeps_pin,
+        is_for_order=ended == FOR_NEW_LINE,
+    )
+    state = state._replace(stopping=stopping)
+    return Transition(Mode.STOPPING, state, f"stops the members, because {why}", remarks)
+
+
+# The stop
+
+
+def stopping(state: State, facts: Facts) -> Decision | Transition:
+    stop = facts.members.stop
+    if stop.is_gone:
+        return _gone(state)
+    if facts.now_s >= state.stopping.began_s + (SLOW_STOP_S if stop.is_under_way else BLOCKED_S):
+        return Transition(Mode.BLOCKED, _without_order(state), f"is blocked, because {stop.left}")
+    return _pressing(state, facts, Showing(f"stops {facts.definition.text}", _phase(state, facts)))
+
+
+def blocked(state: State, facts: Facts) -> Decision | Transition:
+    stop = facts.members.stop
+    if stop.is_gone:
+        return _gone(state)
+    if facts.must_end and stop.is_stuck:
+        state = _with(state, state.stopping.ended._replace(may_run_on=True))
+        return Transition(Mode.ENDED, state, "keeps the work lock, because a member may still be here")
+    text = f"blocked: {stop.left}"
+    if stop.is_unchecked:
+        showing = Showing(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
+    else:
+        showing = Showing(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
+    decision = _pressing(state, facts, showing).with_errand(Errand.NOTE_UNFIT)
+    if facts.role.lease is not None and not facts.role.is_dropped:  # a holder seems to do its work
+        decision = decision.with_errand(Errand.DROP_ROLE)
+    return decision._replace(answer=f"it is {text}" if facts.pending else None)
+
+
+def _gone(state: State) -> Transition:
+    if state.stopping.ends_work:
+        return Transition(Mode.RELEASING, state, "gives the work lock back, because all members are gone")
+    return Transition(Mode.RELEASING, state, "frees its locks that are not pinned, because no member is here")
+
+
+def _pressing(state: State, facts: Facts, showing: Showing) -> Decision:
+    """Keep the lock, hurry when half of the time is over, and kill at its end."""
+    now_s = facts.now_s
+    lock = facts.lock.lease
+    own_limit_s = max(state.stopping.kill_at_s, facts.role.stop_covered_s)
+    kill_at_s = own_limit_s
+    hurry_at_s = (state.stopping.began_s + kill_at_s) / 2
+    if lock is not None and lock.has_deadline and facts.lock.lapses:
+        kill_at_s = min(kill_at_s, lock.covered_until_s)
+        hurry_at_s = min(hurry_at_s, (lock.deadline_s + kill_at_s) / 2)
+    hurries = now_s >= hurry_at_s or facts.must_end  # at a shutdown, mounts wait for this process
+    decision = Decision(
+        state,
+        showing,
+        deadlines.during_stop(lock, kill_at_s, now_s),
+        Wish(Duty.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s),
+        wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
+    )
+    if (lock is None or lock.lost) and Errand.TAKE_LOCK not in facts.busy:
+        decision = decision.with_errand(Errand.RESUME_LOCK)
+    if state.stopping.may_last and now_s < own_limit_s:
+        decision = decision.with_errand(Errand.EXTEND_STOP)
+    return decision
+
+
+# After the stop
+
+
+def releasing(state: State, facts: Facts) -> Decision | Transition:
+    if facts.role.lease is None and Errand.FREE_LOCKS not in facts.busy and facts.stray:
+        return clear(state, facts, facts.stray)
+    if state.stopping.is_for_order and not facts.lock.is_owed and _can_hand_over(state, facts):
+        return Transition(Mode.HANDING_OVER, state, "keeps the role, because its new line starts the members")
+    showing = Showing(f"has stopped {facts.definition.text}", _phase(state, facts))
+    if facts.lock.failures:
+        showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
+    resting = Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL))
+    if decision := _giving_back(resting, facts):
+        is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
+        return obedience.without_work(decision, facts) if is_stalled else decision
+    state = State(state.mode, facts.now_s, stopped_s=state.stopped_s)
+    if facts.must_end:
+        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+    if facts.pending:
+        return obedience.without_work(resting, facts)
+    if state.stopped_s:
+        return Transition(Mode.STOPPED, state, "does not stand by, because a person has stopped a member")
+    return Transition(Mode.UNFIT, state, "checks its fitness, because the node is clear")
+
+
+def handing_over(state: State, facts: Facts) -> Decision | Transition:
+    if not _can_hand_over(state, facts):
+        return Transition(Mode.RELEASING, state, "gives the role back, because it cannot hand it over")
+    showing = Showing(f"has stopped {facts.definition.text}", Phase.STOPPING)
+    return obedience.without_work(Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL)), facts)
+
+
+def let_go(state: State, facts: Facts) -> Decision | Transition:
+    """Give all back, and leave the members alone until `polity service remove` ends this process."""
+    text = f"has let go of {facts.definition.text}, which keeps running"
+    why = "`polity service remove --keep-running` has not finished"
+    resting = Decision(state, Showing(text, Phase.UNFIT, why, INFO), NO_TIMERS, Wish(Duty.LET_GO))
+    giving_back = _giving_back(resting, facts)
+    if giving_back is None and facts.must_end:
+        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+    decision = giving_back or resting
+    if facts.role.lease is not None:
+        return decision._replace(showing=Showing(text, Phase.STOPPING))
+    if facts.pending is None:
+        return decision
+    return decision._replace(answer="" if isinstance(facts.pending.order, LetGo) else why)
+
+
+def ended(state: State, facts: Facts) -> Decision:
+    """Leave the fence as it is. A person's stop ends with the supervisor, whose next start undoes it."""
+    text = f"blocked: {facts.members.stop.left}" if state.stopping.ended.may_run_on else "has ended"
+    return Decision(state._replace(stopped_s=0.0), Showing(text), Timers())
+
+
+def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
+    """Give back the lock, and then the role, even if the former has failed. Returns None when all is done."""
+    lock = facts.lock
+    if any(errand in facts.busy for errand in _BEFORE_GIVING_BACK):
+        return decision
+    if lock.is_owed and not lock.failures:
+        ends_work = decision.state.stopping.ends_work
+        return decision.with_errand(Errand.RELEASE_LOCK if ends_work else Errand.FREE_LOCKS)
+    if facts.role.lease is not None:
+        return decision.with_errand(Errand.RELEASE_ROLE)
+    if lock.is_owed and not (facts.must_end and lock.failures >= _LAST_ATTEMPTS):
+        return decision.with_errand(Errand.FREE_LOCKS)
+    return None
+
+
+def _can_hand_over(state: State, facts: Facts) -> bool:
+    role = facts.role.lease
+    if role is None or role.lost or Errand.RELEASE_ROLE in facts.busy:
+        return False
+    if facts.pending is None or facts.pending.error:
+        return False
+    return not (facts.must_end or state.stopped_s or obedience.loses_seat(facts))
+
+
+def _phase(state: State, facts: Facts) -> Phase:
+    return Phase.STOPPED if state.stopped_s and facts.role.lease is None else Phase.STOPPING
+
+
+def _with(state: State, ended: Ended) -> State:
+    return state._replace(stopping=state.stopping._replace(ended=ended))
+
+
+def _without_order(state: State) -> State:
+    return state._replace(stopping=state.stopping._replace(is_for_order=False))

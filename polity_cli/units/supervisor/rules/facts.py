@@ -1,0 +1,119 @@
+"""All that a supervisor knows at one moment, as the rules get it. The times are by `boottime_s`."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.run.job import Bounds, Job
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.duty import MemberFacts
+from polity_cli.units.supervisor.orders import LetGo, Replace
+from polity_cli.units.supervisor.rules.decision import Errand, Timers
+
+
+class Lease(NamedTuple):
+    """The role or the work lock, as its `Holder` sees it."""
+
+    name: str
+    seat: int
+    tenure: Tenure
+    bounds: Bounds
+    deadline_s: float
+    has_deadline: bool
+    is_fresh: bool
+    lost: str
+    other_tenure: Tenure | None
+    """Where the role has gone during a pin."""
+
+    @property
+    def covered_until_s(self) -> float:
+        return self.deadline_s + self.bounds.kill_grace_s
+
+    @property
+    def text(self) -> str:
+        return f"{self.name} (term {self.tenure.term})"
+
+
+class RoleFacts(NamedTuple):
+    lease: Lease | None = None
+    news: str = ""
+    """What the run that stands by has last said."""
+    is_waiting: bool = False
+    """Whether it knows why it does not get the role."""
+    has_won: bool = False
+    """Whether that run has the role. It may still wait for the lease of the earlier holder."""
+    unhealthy: str = ""
+    """Why the health checks have failed for good."""
+    stop_covered_s: float = 0.0
+    """The result of `Errand.EXTEND_STOP`."""
+    is_dropped: bool = False
+
+
+class LockFacts(NamedTuple):
+    lease: Lease | None
+    lapses: bool
+    is_owed: bool
+    """Whether this node may have a lock that it must give back once no member is here."""
+    is_kept_for_pin: bool
+    """Whether a lock is still pinned to this node, although its work is gone."""
+    news: str
+    """Why the lock was not yet taken, or not yet given back."""
+    failures: int
+    """How many attempts to give it back have failed."""
+
+
+class AdoptionFacts(NamedTuple):
+    is_checked: bool = False
+    obstacle: str = ""
+
+
+class TimerFacts(NamedTuple):
+    wanted: Timers | None
+    """By the latest decision."""
+    in_force: Timers | None
+    """The same, once all of them are set."""
+    is_armed: bool
+
+
+class Trouble(NamedTuple):
+    """Why this node cannot do the work."""
+
+    why: str
+    hint: str = ""
+    is_excused: bool = False
+    """Whether the node checks this cause before it stands by again."""
+
+
+class OrderFacts(NamedTuple):
+    order: Replace | LetGo
+    since_s: float
+    error: str = ""
+    """Why it cannot be carried out with the role."""
+
+
+class Facts(NamedTuple):
+    now_s: float
+    job: Job
+    definition: Definition
+    must_end: bool
+    members: MemberFacts
+    role: RoleFacts
+    lock: LockFacts
+    timers: TimerFacts
+    busy: Collection[Errand]
+    passed_s: float
+    """See `Readiness`."""
+    trouble: Trouble | None
+    adoption: AdoptionFacts | None
+    pending: OrderFacts | None
+
+    @property
+    def leases(self) -> tuple[Lease, Lease]:
+        """Role and lock, in a mode that has both."""
+        assert self.role.lease is not None
+        assert self.lock.lease is not None
+        return self.role.lease, self.lock.lease
+
+    @property
+    def stray(self) -> str:
+        return self.members.patrol.stray if self.members.patrol else ""

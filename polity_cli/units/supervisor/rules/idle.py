@@ -1,0 +1,144 @@
+"""The modes before a term. A node stands by only while no member is on it, and it is fit to run them."""
+
+from logging import DEBUG, INFO, WARNING
+
+from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules import ending, obedience, working
+from polity_cli.units.supervisor.rules.decision import (
+    NO_TIMERS,
+    RETRY_S,
+    Decision,
+    Errand,
+    Remark,
+    Showing,
+    State,
+    Timers,
+    Transition,
+)
+from polity_cli.units.supervisor.rules.facts import Facts
+from polity_cli.wire.report import Phase
+
+_FITNESS_S = 2.0
+"""Nothing announces that a standby has lost its link or its watchdog device."""
+
+
+def after_start_by_person(state: State, facts: Facts) -> State:
+    """Forget a person's stop once anything has tried to start a service."""
+    patrol = facts.members.patrol
+    if patrol is not None and 0 < state.stopped_s < patrol.tried_s:
+        return state._replace(stopped_s=0.0)
+    return state
+
+
+def stopped(state: State, facts: Facts) -> Decision | Transition:
+    if transition := _end_or_clear(state, facts):
+        return transition
+    if not state.stopped_s:
+        return Transition(Mode.UNFIT, state, "checks its fitness, because a member was asked to start")
+    until = "until `systemctl start` or a boot"
+    text = f"{facts.definition.text} was stopped, so this node does not stand by {until}"
+    level = WARNING if facts.now_s >= state.since_s + RETRY_S else DEBUG  # a shutdown needs no warning
+    return obedience.without_work(_patrolling(state, facts, Showing(text, Phase.STOPPED, level=level)), facts)
+
+
+def unfit(state: State, facts: Facts) -> Decision | Transition:
+    if transition := _end_or_clear(state, facts):
+        return transition
+    if trouble := facts.trouble:
+        text = f"does not stand by: {trouble.why}; {trouble.hint}"
+        showing = Showing(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
+        decision = _patrolling(state, facts, showing).with_errand(Errand.NOTE_UNFIT)
+    elif Errand.NOTE_UNFIT in facts.busy:
+        return Transition(Mode.RELEASING, state, "withdraws its note, because the node is fit again")
+    elif facts.pending:
+        return Transition(Mode.RELEASING, state, "does not stand by yet, because it has an order")
+    else:
+        return Transition(Mode.STANDING_BY, state, "stands by, because no member is here and the node is fit")
+    return obedience.without_work(decision.waking_by(facts.now_s + RETRY_S), facts)
+
+
+def standing_by(state: State, facts: Facts) -> Decision | Transition:
+    if facts.role.lease is not None:
+        return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
+    if why := _why_withdraw(facts):
+        return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
+    text = facts.role.news or f"stands for {facts.job.role}"
+    return _patrolling(state, facts, Showing(text)).with_errand(Errand.STAND)
+
+
+def adopting(state: State, facts: Facts) -> Decision | Transition:
+    assert facts.adoption is not None
+    if facts.role.lease is not None:
+        return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
+    if facts.must_end or facts.adoption.obstacle:
+        return Transition(Mode.WITHDRAWING, state, "gives the adoption up", _on_adoption(facts))
+    showing = Showing(f"adopts {facts.definition.text}")
+    decision = Decision(state, showing, Timers(), errands=(Errand.CHECK_ADOPTION,))
+    return decision.with_errand(Errand.STAND) if facts.adoption.is_checked else decision
+
+
+def withdrawing(state: State, facts: Facts) -> Decision | Transition:
+    if Errand.STAND in facts.busy:
+        return Decision(state, Showing("stops standing by"), Timers())
+    return ending.clear(state, facts, "it has no term")
+
+
+def awaiting_lock(state: State, facts: Facts) -> Decision | Transition:
+    role = facts.role.lease
+    assert role is not None
+    if role.lost:
+        return ending.clear(state, facts, role.lost, ending.lost(role.lost))
+    if facts.must_end:
+        return ending.clear(state, facts, "the supervisor must end", ending.ASKED)
+    if facts.adoption and facts.adoption.obstacle:
+        return ending.clear(state, facts, "it cannot adopt")._replace(remarks=_on_adoption(facts))
+    if why := facts.stray or (facts.trouble and facts.trouble.why):
+        return ending.clear(state, facts, why)
+    if obedience.loses_seat(facts):
+        return ending.clear(state, facts, "--max is lower", ending.FOR_NEW_LINE)
+    if facts.lock.lease is not None:
+        return working.begin(state, facts)
+    showing = Showing(f"holds {role.text}, and waits for the work lock", Phase.STARTING)
+    if facts.lock.news:
+        showing = Showing(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
+    if facts.adoption:
+        errands = (Errand.TAKE_LOCK, Errand.CHECK_ADOPTION)
+        return Decision(state, showing, Timers(), errands=errands, wake_s=role.deadline_s)
+    decision = _patrolling(state, facts, showing).with_errand(Errand.TAKE_LOCK)
+    return obedience.without_work(decision.waking_by(role.deadline_s), facts)
+
+
+def _patrolling(state: State, facts: Facts, showing: Showing) -> Decision:
+    errands = (Errand.AWAIT_UNPIN,) if facts.lock.is_kept_for_pin else ()
+    return Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL), errands, wake_s=facts.now_s + _FITNESS_S)
+
+
+def _end_or_clear(state: State, facts: Facts) -> Transition | None:
+    if why := _why_clear(facts):
+        return ending.clear(state, facts, why)
+    if facts.must_end and Errand.NOTE_UNFIT in facts.busy:
+        return Transition(Mode.RELEASING, state, "withdraws its note, because it must end")
+    if facts.must_end:
+        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+    return None
+
+
+def _why_clear(facts: Facts) -> str:
+    return "the pin of its work lock has ended" if facts.lock.is_owed else facts.stray
+
+
+def _why_withdraw(facts: Facts) -> str:
+    if facts.must_end:
+        return "the supervisor must end"
+    if facts.trouble:
+        return facts.trouble.why
+    if facts.pending and not facts.role.has_won:
+        return "it has an order"
+    return _why_clear(facts)
+
+
+def _on_adoption(facts: Facts) -> tuple[Remark, ...]:
+    if facts.adoption is None or not facts.adoption.obstacle:
+        return ()
+    return (Remark(WARNING, f"cannot adopt {facts.definition.text}: {facts.adoption.obstacle}"),)

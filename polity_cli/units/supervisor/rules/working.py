@@ -1,0 +1,235 @@
+"""The two modes in which the members may run.
+
+A pin (`run/pins.py`) is a tenure of the work lock, and the mode PINNED says that it is in force here. After a
+pin the timers run again first, and only then does this node propose a lock that can lapse.
+"""
+
+from logging import INFO, WARNING
+from math import inf
+
+from polity_cli.run import reasons
+from polity_cli.units.members import starts
+from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.members.judge import Ending
+from polity_cli.units.members.look import tried_s
+from polity_cli.units.members.starts import Progress, Step
+from polity_cli.units.supervisor.orders import LetGo
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules import deadlines, ending, obedience
+from polity_cli.units.supervisor.rules.decision import (
+    Checking,
+    Decision,
+    Errand,
+    Readiness,
+    Remark,
+    Showing,
+    State,
+    Stopping,
+    Timers,
+    Transition,
+)
+from polity_cli.units.supervisor.rules.facts import Facts, Lease
+from polity_cli.wire.report import Phase
+
+_NOTIFY_AGAIN_S = 0.1
+"""systemd's socket refuses a message while its queue is full."""
+
+
+def begin(state: State, facts: Facts) -> Transition:
+    """Begin the work, with role and lock."""
+    role, lock = facts.leases
+    now_s = facts.members.now_s
+    progress = state.progress if facts.adoption else Progress.all_due(facts.definition.units, now_s)
+    verb = "adopts" if facts.adoption else "starts"
+    return Transition(
+        Mode.PINNED if lock.tenure.is_pinned else Mode.RUNNING,
+        State(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
+        f"may start, because it has the work lock (term {lock.tenure.term})",
+        (Remark(INFO, f"{role.tenure.holder} holds {role.text}, and {verb} {facts.definition.text}"),),
+    )
+
+
+def running(state: State, facts: Facts) -> Decision | Transition:
+    role, lock = facts.leases
+    step = Step(state.progress)
+    if facts.members.look is not None and facts.members.is_current:
+        step = starts.next_step(state.progress, facts.members.look, facts.members)
+        state = state._replace(stopped_s=_stopped_s(step.progress, facts))
+    if transition := _loss_or_end(state, facts) or _failure(state, facts):
+        return transition
+    if lock.tenure.is_pinned:
+        why = "drops its deadline, because a quorum has shown the pin"
+        remarks = (Remark(INFO, f"{role.name} is pinned"),)
+        return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, remarks)
+    if step.end is not None and step.end.ending is Ending.STOPPED:
+        return ending.stop_work(state, facts, ending.ASKED, "a person has stopped a member")
+    if step.end is not None:
+        state = state._replace(readiness=_readiness(state.readiness, step, facts))
+        return ending.fail(state, facts, step.end.why)
+    timers = deadlines.at_work(role, lock)
+    lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
+    decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
+    if not lacks_lease:
+        return _obeying(decision, facts)
+    # An order waits, because the lock's next term would end a longer lease.
+    is_safe = facts.timers.in_force == timers or Errand.RESTORE_LEASE in facts.busy
+    return decision.with_errand(Errand.RESTORE_LEASE) if is_safe else decision
+
+
+def pinned(state: State, facts: Facts) -> Decision | Transition:
+    role, lock = facts.leases
+    if transition := _loss_or_end(state, facts):
+        return transition
+    timers = deadlines.under_pin(lock, facts.now_s)
+    if _may_unpin(role, lock):
+        timers = timers._replace(fence_s=lock.deadline_s)
+        if facts.timers.is_armed:
+            due = state._replace(progress=Progress.all_due(facts.definition.units, facts.members.now_s))
+            why = "has a deadline again, because a quorum has shown the end of the pin"
+            return Transition(Mode.RUNNING, due, why, (Remark(INFO, f"{role.name} is pinned no longer"),))
+    step = Step(state.progress)
+    if facts.members.look is not None and facts.members.is_current:
+        step = starts.next_pinned_step(state.progress, facts.members.look, facts.members.now_s)
+    decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned)
+    if lock.tenure.is_pinned:
+        decision = decision.with_errand(Errand.READ_PIN)
+    if role.other_tenure and not role.other_tenure.is_paused:
+        decision = decision.with_errand(Errand.REGAIN_ROLE)
+    return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
+
+
+def _may_unpin(role: Lease, lock: Lease) -> bool:
+    """Return whether the pin is over, and a deadline would stop no work, except for a pause."""
+    can_do_without_pin = role.other_tenure.is_paused if role.other_tenure else role.is_fresh
+    return not lock.tenure.is_pinned and lock.is_fresh and can_do_without_pin
+
+
+def _loss_or_end(state: State, facts: Facts) -> Transition | None:
+    role, lock = facts.leases
+    if why := role.lost or (lock.lost and reasons.LOCK_LOST + lock.lost):
+        text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
+        return ending.stop_work(state, facts, ending.lost(why), why, Remark(WARNING, text))
+    if facts.must_end:
+        return ending.stop_work(state, facts, ending.ASKED, "the supervisor must end")
+    return None
+
+
+def _failure(state: State, facts: Facts) -> Transition | None:
+    if facts.role.unhealthy:
+        return ending.fail(state, facts, facts.role.unhealthy)
+    if facts.trouble:
+        return ending.fail(state, facts, facts.trouble.why)
+    return None
+
+
+def _stopped_s(progress: Progress, facts: Facts) -> float:
+    """Return `State.stopped_s`. A stop counts from its beginning, since the term may end before it does."""
+    look = facts.members.look
+    assert look is not None
+    return tried_s(facts.definition, look.states) if starts.is_stopped_by_person(progress, look) else 0.0
+
+
+def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settled: bool) -> Decision:
+    """Return the decision for a step of the members. `is_settled` says that the mode fits the lock."""
+    _, lock = facts.leases
+    members = facts.members
+    are_timers_set = facts.timers.in_force == timers
+    has_permit = members.duty is Duty.RUN or are_timers_set
+    readiness = _readiness(state.readiness, step, facts)
+    showing = _showing(state, readiness, facts)
+    has_restarted = readiness.changed_s > state.readiness.changed_s
+    if showing.phase is Phase.UP:
+        readiness = readiness._replace(up_since_s=min(readiness.up_since_s, members.now_s))
+    state = state._replace(progress=step.progress, readiness=readiness)
+    if is_settled and are_timers_set and (members.is_current or members.is_silent):
+        state = state._replace(lock_term=lock.tenure.term)
+    since_s = min((mark.since_s for mark in step.progress.marks.values()), default=0.0)
+    decision = Decision(
+        state,
+        showing,
+        timers,
+        members=step.wish._replace(since_s=since_s) if has_permit else Wish(),
+        checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
+        remarks=(Remark(WARNING, step.warning),) if step.warning else (),
+    )
+    if has_restarted or (state.lock_term != lock.tenure.term and facts.timers.wanted != timers):
+        return decision.waking_by(facts.now_s)
+    if facts.timers.wanted == timers and not are_timers_set:
+        return decision.waking_by(facts.now_s + _NOTIFY_AGAIN_S)
+    return decision
+
+
+def _readiness(earlier: Readiness, step: Step, facts: Facts) -> Readiness:
+    """Derive the start period from when each member last started, whoever has started it."""
+    look = facts.members.look
+    if look is None:
+        return earlier
+    asked_s = facts.members.now_s if step.wish.starts else 0.0
+    started_s = max(earlier.started_s, asked_s, look.latest_s("Condition", "ActiveEnter"))
+    # A restart begins with a stop, during which the checks fail already.
+    changed_s = max(earlier.changed_s, started_s, look.latest_s("ActiveExit"))
+    passed_s = changed_s if facts.job.health is None else max(earlier.passed_s, facts.passed_s)
+    up_since_s = earlier.up_since_s if started_s == earlier.started_s else inf
+    return Readiness(changed_s, passed_s, started_s, up_since_s)
+
+
+def _checking(readiness: Readiness, facts: Facts) -> Checking:
+    may_count = facts.members.is_current or facts.members.is_silent
+    return Checking(readiness.changed_s, readiness.passed_s >= readiness.changed_s, may_count)
+
+
+def _showing(state: State, readiness: Readiness, facts: Facts) -> Showing:
+    role, _ = facts.leases
+    look = facts.members.look
+    text = f"runs {facts.definition.text} for {role.text}"
+    if state.mode is Mode.PINNED:
+        text += ", pinned"
+    if facts.members.is_silent:
+        return Showing(text, Phase.STARTING, "polity cannot see the members")
+    if look is None:
+        return Showing(text)
+    why = look.why_not_up or _why_not_ready(state, readiness, facts)
+    return Showing(
+        text,
+        Phase.STARTING if why else Phase.UP,
+        why,
+        without_mount=look.without_mount,
+        is_down=state.mode is Mode.PINNED and look.is_stopped and not look.without_mount,
+    )
+
+
+def _why_not_ready(state: State, readiness: Readiness, facts: Facts) -> str:
+    """Return why the members are not up although all units run, or ""."""
+    if not facts.members.are_addresses_set:
+        return "an address is not set"
+    if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two looks
+        return "a member was restarted"
+    if state.mode is Mode.RUNNING and readiness.passed_s < readiness.changed_s:
+        return "no health check has passed since the latest start"
+    return ""
+
+
+def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
+    """Take up a pending order, once no start is on its way that the next program would not know of."""
+    wish = decision.members
+    if facts.pending is None or not facts.members.is_current or wish.starts or wish.looks_again:
+        return decision
+    state = decision.state
+    order, _, error = facts.pending
+    if isinstance(order, LetGo):
+        cause = "the tie is being removed"
+    else:
+        cause = "--max is lower" if obedience.loses_seat(facts) else order.restart_cause
+    if not cause:
+        return obedience.replacing(decision, facts, *facts.leases)
+    if state.mode is Mode.PINNED:
+        error = f"{facts.job.role} is pinned to this node, so polity neither moves nor stops it"
+    if error:
+        return decision._replace(answer=error)
+    if isinstance(order, LetGo):
+        stopping = Stopping(
+            ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True
+        )
+        return Transition(Mode.LET_GO, state._replace(stopping=stopping), f"lets go, because {cause}")
+    remark = Remark(INFO, f"stopping {facts.definition.text}, because {cause}")
+    return ending.stop_work(state, facts, ending.FOR_NEW_LINE, cause, remark)

@@ -1,0 +1,148 @@
+"""A supervisor's part in its own replacement: the order, what it hands over, and what it takes up."""
+
+from math import inf
+from time import monotonic
+
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.run.reporter import Reporter
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.units.definition import Fence
+from polity_cli.units.members.starts import Progress, Stage
+from polity_cli.units.supervisor import inheritance
+from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.errands import Task
+from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
+from polity_cli.units.supervisor.leases import lease_of
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.orders import LetGo, Replace
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.role_keeper import RoleKeeper
+from polity_cli.units.supervisor.rules import obedience
+from polity_cli.units.supervisor.rules.decision import Decision, Readiness, State
+from polity_cli.units.supervisor.rules.facts import OrderFacts
+from polity_cli.wire.report import Phase
+
+
+class Succession:
+    def __init__(self, node: Node, role: RoleKeeper, custody: Custody, reporter: Reporter) -> None:
+        self._node = node
+        self._role = role
+        self._custody = custody
+        self._reporter = reporter
+        self._pending: OrderFacts | None = None
+
+    # The old program
+
+    def pending(self) -> OrderFacts | None:
+        order = self._node.control.orders.pending
+        if order is None:
+            self._pending = None
+        elif self._pending is None or self._pending.order is not order:
+            self._pending = OrderFacts(order, boottime_s(), self._obstacle_to_restart(order))
+        return self._pending
+
+    def _obstacle_to_restart(self, order: Replace | LetGo) -> str:
+        """Return why the members could not start again under the new line, or ""."""
+        if isinstance(order, LetGo) or not order.restart_cause:
+            return ""
+        try:
+            self._node.fences[Fence(order.fence or Fence.NONE)].timeout_s()
+        except ValueError:
+            return "it is too old for that fence; give the old line, and run `polity service reload`"
+        except Unfit as error:
+            return str(error)
+        return ""
+
+    @property
+    def _order(self) -> Replace:
+        assert self._pending is not None
+        assert isinstance(self._pending.order, Replace)
+        return self._pending.order
+
+    def prolonging(self) -> Task:
+        order = self._order
+        held = [renewals for renewals in (self._role.renewals, self._custody.renewals) if renewals]
+        short = [one for one in held if not obedience.has_time_for(order, lease_of(one), boottime_s())]
+
+        def prolong(_: Stop) -> str:
+            try:
+                for renewals in short:
+                    inheritance.prolong(order, renewals)
+            except PolityError as error:
+                return str(error)
+            return ""
+
+        def on_result(error: str) -> None:
+            if error and self._pending is not None and self._pending.order is order:
+                self._pending = self._pending._replace(error=error)
+
+        role = self._node.job.role
+        logger.debug("%s: prolongs its lease, because a new program needs %.1f s", role, order.start_s)
+        return Task(prolong, on_result)
+
+    def replace_program(self, decision: Decision) -> None:
+        """Execute the new program, with no gap in the node's report. Returns only after a failure."""
+        handed_over = Inheritance(self._holding(decision), was_stopped=decision.state.mode is Mode.STOPPED)
+        self._node.control.execute(self._order, handed_over, self._reporter.descriptor)
+
+    def _holding(self, decision: Decision) -> Holding | None:
+        if self._role.renewals is None:
+            return None
+        held = self._role.held
+        electorate = self._node.client.newest(held.electorate)
+        holding = Holding(held.node, held.job.seat, electorate, held.lock, Tenancy.of(self._role.renewals))
+        if self._custody.renewals is None:
+            return holding
+        state = decision.state
+        return holding._replace(
+            lock=Tenancy.of(self._custody.renewals),
+            work_term=self._role.work_term,
+            timeout_s=self._custody.timeout_s,
+            is_pinned=state.mode is Mode.PINNED,
+            is_up=decision.showing.phase is Phase.UP,
+            marks=dict(state.progress.marks),
+            readiness=state.readiness,
+        )
+
+    # The new program
+
+    def inherit(self, state: State, inherited: Inheritance) -> State:
+        """Renew what the old program has held, and return the state in which it has left off."""
+        node = self._node
+        holding = inherited.holding
+        if holding is None:
+            is_unnoted = inherited.was_stopped and not state.stopped_s
+            return state._replace(stopped_s=monotonic()) if is_unnoted else state
+        phase = Phase.UP if holding.is_up else Phase.STARTING
+        self._reporter.tell(phase, seat=holding.role.name, term=holding.role.tenure.term)
+        self._reporter.describe(is_pinned=holding.is_pinned)
+        role = holding.held(holding.role, node.job, node.client)
+        self._role.inherit(role, holding.work_term, is_pinned=holding.is_pinned)
+        if holding.lock is None:
+            return state._replace(mode=Mode.AWAITING_LOCK)
+        self._custody.use_fence(node.fence, holding.timeout_s)
+        job = node.job._replace(bounds=self._custody.bounds, health=None)
+        lock = holding.held(holding.lock, job, node.client)
+        self._custody.hold(lock, is_inherited=True, is_pinned=holding.is_pinned)
+        mode = Mode.PINNED if holding.is_pinned else Mode.RUNNING
+        return state._replace(
+            mode=mode, progress=self._progress_in(holding), readiness=_readiness_in(holding)
+        )
+
+    def _progress_in(self, holding: Holding) -> Progress:
+        """Return the old program's marks. A unit that the new line has appended is due."""
+        progress = Progress.all_due(self._node.definition.units, monotonic())
+        if holding.marks is not None:
+            return Progress({unit: holding.marks.get(unit, mark) for unit, mark in progress.marks.items()})
+        for unit in self._node.group.units_with_turn() if holding.is_up else ():
+            progress = progress.marked(unit, Stage.STARTED, 0.0)
+        return progress
+
+
+def _readiness_in(holding: Holding) -> Readiness:
+    if holding.readiness is not None:
+        return holding.readiness
+    now_s = monotonic()
+    return Readiness(changed_s=now_s, passed_s=now_s if holding.is_up else -inf)

@@ -1,0 +1,50 @@
+"""One run of a supervisor: it stands by until it has the role, and later gives that back."""
+
+from collections.abc import Callable
+from logging import INFO, WARNING
+
+from polity_cli.client.session import Session
+from polity_cli.errors import PolityError
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.reporter import Reporter
+from polity_cli.run.work import Work
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.units.supervisor.node import Node
+
+
+class TieRun(Frontend, Work):
+    """The frontend and the work of its `Run`. `check_seat` raises Busy to keep the run from a seat."""
+
+    def __init__(self, node: Node, reporter: Reporter, check_seat: Callable[[Session, str], None]) -> None:
+        super().__init__()
+        self.news = ""
+        self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)
+        self._wake = node.waker.wake
+        self._check_seat = check_seat
+
+    def acquire(self, stop: Stop) -> HeldRole | None:
+        """Wait for the role. Returns None at `stop`. Raises PolityError if waiting cannot help."""
+        with stop.waking(self.stop.set):
+            try:
+                held = None if stop.is_set() else self.steps.acquire()
+            except PolityError:
+                self.steps.abandon()
+                if not stop.is_set():
+                    raise
+                return None
+        if held is not None:
+            # Members may outlive this process, so the next run here must not take them for ended.
+            held.note_survivors()
+        return held
+
+    def check_may_stand(self, session: Session, job: Job) -> None:
+        self._check_seat(session, job.role)
+
+    def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
+        logger.log(WARNING if is_urgent else INFO, "%s%s", text, hint and f"; {hint}")
+        self.news = text
+        self._wake()

@@ -1,0 +1,75 @@
+"""Sets the timers that a decision wants. It assumes nothing about how an earlier program has left them."""
+
+from contextlib import suppress
+from math import inf
+
+from polity_cli.errors import Unfit
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger, occurrence
+from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.rules.decision import Timers
+from polity_cli.units.supervisor.rules.facts import TimerFacts
+
+_WATCHDOG_LATE_SHARE = 0.05
+"""For this share of the lease, systemd waits for polity to act on a deadline."""
+
+
+class TimerSetter:
+    def __init__(self, node: Node, custody: Custody) -> None:
+        self._node = node
+        self._custody = custody
+        self._armed = node.armed_fence()
+        self._wanted: Timers | None = None
+        self._systemd_s: float | None = None
+        self._failed_arms = 0
+
+    def facts(self) -> TimerFacts:
+        wanted = self._wanted
+        is_heard = wanted is not None and wanted.systemd_s == self._systemd_s
+        are_set = is_heard and self._node.group.addresses.is_kept
+        return TimerFacts(wanted, wanted if are_set else None, is_armed=self._armed is not None)
+
+    def set(self, wanted: Timers) -> None:
+        """Set the timers that differ. Raises Unfit or OSError if the work must stop for lack of one."""
+        earlier = self._wanted or Timers()
+        self._wanted = wanted
+        if wanted.systemd_s != self._systemd_s:
+            self._set_systemd_watchdog(wanted.systemd_s)
+        # During a stop the earlier times stand, and under a pin an address returns with its link.
+        tolerated = () if wanted.is_working and wanted.has_deadline else (Unfit, OSError)
+        if wanted.fence_s is not None and wanted.fence_s != earlier.fence_s:
+            with suppress(*tolerated):
+                self._set_fence(wanted.fence_s, may_arm=wanted.is_working)
+        if wanted.addresses_s is not None and wanted.addresses_s != earlier.addresses_s:
+            with suppress(*tolerated):
+                self._node.group.addresses.keep(wanted.addresses_s - boottime_s(), may_add=wanted.is_working)
+
+    def _set_systemd_watchdog(self, at_s: float) -> None:
+        """Have systemd kill this process, and then the units, soon after this time."""
+        left_s = at_s + _WATCHDOG_LATE_SHARE * self._node.job.bounds.lease_s - boottime_s()
+        with suppress(OSError):  # the next step tries again
+            self._node.notify(f"WATCHDOG_USEC={0 if at_s == inf else max(1, int(left_s * 1e6))}")
+            self._systemd_s = at_s
+
+    def _set_fence(self, deadline_s: float, *, may_arm: bool) -> None:
+        if deadline_s == inf:
+            self._disarm()
+        elif self._armed is not None:
+            self._armed.extend(self._custody.cover(deadline_s))
+        elif may_arm:
+            self._arm(deadline_s)
+
+    def _arm(self, deadline_s: float) -> None:
+        try:
+            self._node.fence.arm(self._custody.cover(deadline_s))
+        except (Unfit, OSError) as error:
+            self._disarm()
+            self._failed_arms += 1
+            logger.error("the fence cannot be armed: %s", error, extra=occurrence(self._failed_arms))
+            raise
+        self._armed = self._node.fence
+
+    def _disarm(self) -> None:
+        (self._armed or self._node.fence).disarm()
+        self._armed = None
