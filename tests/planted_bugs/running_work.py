@@ -1,5 +1,7 @@
 """A bug for each trap of adoptions, replacements and pins."""
 
+from math import inf
+
 from polity_cli.client.session import Session
 from polity_cli.maintenance import pin
 from polity_cli.run import pins
@@ -9,9 +11,15 @@ from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.inheritance import Holding
+from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
+from polity_cli.units.supervisor.rules import deadlines, obedience, working
+from polity_cli.units.supervisor.rules.decide import RULES
+from polity_cli.units.supervisor.rules.decision import Errand, Transition
+from polity_cli.units.supervisor.succession import Succession
 from polity_cli.units.supervisor.supervisor import Supervisor
 from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.ties import Care, Mistake, Script
@@ -34,13 +42,13 @@ def _reload(lease_s, at_s=4.0):
 
 @bug(_finds("G5", _reload(2), lease_s=2))
 def a_replacement_needs_no_longer_lease(patch):
-    patch.setattr(inheritance, "has_time_for", lambda *_: True)
+    patch.setattr(obedience, "has_time_for", lambda *_: True)
 
 
 @bug(_finds("G5", _reload(60), lease_s=3))
 def the_longer_lease_ignores_the_new_line(patch):
-    shipped = inheritance._needed_s
-    patch.setattr(inheritance, "_needed_s", lambda order, bounds: shipped(order._replace(lease_s=0), bounds))
+    shipped = obedience.needed_s
+    patch.setattr(obedience, "needed_s", lambda order, bounds: shipped(order._replace(lease_s=0), bounds))
 
 
 @bug(_finds("G1", _reload(3), _cut(5.0), lease_s=3))
@@ -61,7 +69,7 @@ def the_new_program_takes_a_fresh_deadline(patch):
 
 @bug(_finds("G5", _reload(10)))
 def the_new_program_starts_on_an_empty_node(patch):
-    patch.setattr(Supervisor, "_carry_on", lambda self, inherited: self._clear())
+    patch.setattr(Succession, "inherit", lambda self, state, inherited: state)
 
 
 @bug(_finds("G7", Incident(0.5001, "n0", Kind.KILL_RUNNER), adopter="n0", stops_s=(0.1,)))
@@ -79,15 +87,19 @@ def an_adoption_waits_for_another_node(patch):
 @bug(_finds("G1", PIN, _cut(9.0)))
 def the_holder_disarms_before_the_pin_is_chosen(patch):
     proposed = []
+
+    def disarm(decision, facts):
+        is_asked = proposed and facts.lock.lease.tenure.holder == "n0"
+        return with_timers(decision, fence_s=inf) if is_asked else decision
+
     patch.setattr(pins, "pin", lambda session, name, *_: (proposed.append(name), session.query(name))[1])
-    patch.setattr(
-        Custody, "follow_pin", lambda self, may_unpin: proposed and self.held.node == "n0" and self._pin()
-    )
+    alter_decisions(patch, Mode.RUNNING, disarm)
 
 
 @bug(_finds("G6", PIN, _cut(8.0)))
 def a_pin_leaves_the_watchdog_armed(patch):
-    patch.setattr(Custody, "_pin", lambda self: setattr(self.holder, "is_pinned", True))
+    shipped = deadlines.under_pin
+    patch.setattr(deadlines, "under_pin", lambda *given: shipped(*given)._replace(fence_s=None))
 
 
 @bug(_finds("G6", Incident(4.0, "n0", Kind.UNLINK, ("n1", "n2")), PIN))
@@ -102,14 +114,21 @@ def the_lock_can_lapse_before_the_holder_has_a_deadline(patch):
 
 @bug(_finds("G1", PIN, UNPIN, _cut(12.0)))
 def an_unpin_without_an_answer_counts_as_not_done(patch):
-    def propose_lease(self, renewals):
-        renewals.confirmer.stop()  # the answers are lost
-        with renewals.held.session(5, self._node.ending) as session:
-            pins.lease_again(session, renewals.held.job.role, renewals.held.tenure, pin.soon())
-        self.follow_pin = lambda may_unpin: None
-        self._pin()
+    shipped = Custody.restoring_lease
 
-    patch.setattr(Custody, "_propose_lease", propose_lease)
+    def restoring_lease(self):
+        self.renewals.confirmer.stop()  # the answers are lost
+        self.renewals.put = lambda *_: None
+        return shipped(self)
+
+    def running(state, facts):
+        if Errand.RESTORE_LEASE not in facts.busy:
+            return working.running(state, facts)
+        patch.setattr(working, "_may_unpin", lambda *_: False)
+        return Transition(Mode.PINNED, state, "has no answer")
+
+    patch.setattr(Custody, "restoring_lease", restoring_lease)
+    patch.setitem(RULES, Mode.RUNNING, running)
 
 
 @bug(

@@ -1,17 +1,19 @@
 """A bug for each step of a term, and for each way in which a work lock could be freed."""
 
-from polity_cli.units.supervisor.term import Term
+from math import inf
 
 from polity_cli.client import session
 from polity_cli.maintenance import evacuation, pause
 from polity_cli.run import work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.work_lock import WorkLock
-from polity_cli.units.supervisor import custody
-from polity_cli.units.supervisor.custody import Custody
-from polity_cli.units.supervisor.supervisor import Supervisor
+from polity_cli.units.fences import watchdog
+from polity_cli.units.members.duty import StopFacts
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules.decision import Errand
 from polity_cli.units.watchdog_owner import Owner
 from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.decisions import alter_decisions, alter_facts, with_timers
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.ties import Act, Script
@@ -25,6 +27,14 @@ def _finds(breaks, *incidents, **options):
     return TiedRuns(Script(incidents, **options), breaks)
 
 
+def _with_role_as_good_as_the_lock(facts):
+    if facts.lock.lease is None:
+        role = facts.role.lease._replace(lost="", deadline_s=inf)
+    else:
+        role = facts.role.lease._replace(lost="", deadline_s=facts.lock.lease.deadline_s)
+    return facts._replace(role=facts.role._replace(lease=role))
+
+
 def _before(patch, owner, name, first):
     shipped = getattr(owner, name)
     patch.setattr(owner, name, lambda *arguments: (first(*arguments), shipped(*arguments))[1])
@@ -32,7 +42,12 @@ def _before(patch, owner, name, first):
 
 @bug(_finds("G1", Incident(6.0, "n0", Kind.KILL_RUNNER), **MANUAL))
 def a_new_supervisor_assumes_that_nothing_is_here(patch):
-    patch.setattr(Supervisor, "_end_members", lambda self: None)
+    def assume(facts):
+        if facts.role.lease is not None or not facts.lock.is_owed:
+            return facts
+        return facts._replace(members=facts.members._replace(stop=StopFacts(is_gone=True)))
+
+    alter_facts(patch, Mode.STOPPING, assume)
 
 
 @bug(_finds("G1", RECALL))
@@ -43,18 +58,17 @@ def each_node_has_a_work_lock_of_its_own(patch):
 
 @bug(_finds("G3", RECALL, Incident(19.0, "n1", Act.PAUSE), Incident(30.0, "n1", Kind.PAUSE, ("12",))))
 def the_role_is_not_checked_after_the_lock(patch):
-    def take_lock(self, stop, on_wait):
-        lock = self._custody.lock.take(self.role.held.job.role, stop, on_wait)
-        self._holder.deadline_s = lock.new_holder().deadline_s
-        self.role.start()
-        return lock
+    def until_the_first_start(facts):
+        look = facts.members.look
+        return facts if look and not look.is_stopped else _with_role_as_good_as_the_lock(facts)
 
-    patch.setattr(Term, "take_lock", take_lock)
+    alter_facts(patch, Mode.AWAITING_LOCK, _with_role_as_good_as_the_lock)
+    alter_facts(patch, Mode.RUNNING, until_the_first_start)
 
 
 @bug(_finds("G1", CUT))
 def the_watchdog_is_not_armed(patch):
-    patch.setattr(Custody, "arm", lambda *_: None)
+    patch.setattr(watchdog.WatchdogFence, "arm", lambda *_: None)
 
 
 @bug(_finds("G1", CUT))
@@ -65,8 +79,8 @@ def the_owner_feeds_an_overdue_claim(patch):
 
 @bug(_finds("G1", CUT, kills_owners=True, rates=(0.9, 1.1, 1.1)))
 def the_lease_covers_one_timeout_of_the_device(patch):
-    shipped = custody.fed_for_s
-    patch.setattr(custody, "fed_for_s", lambda bounds, timeout_s: shipped(bounds, timeout_s) + timeout_s)
+    shipped = watchdog.fed_for_s
+    patch.setattr(watchdog, "fed_for_s", lambda bounds, timeout_s: shipped(bounds, timeout_s) + timeout_s)
 
 
 @bug(_finds("G1", CUT, kills_owners=True))
@@ -76,33 +90,28 @@ def a_new_owner_opens_the_device_at_once(patch):
 
 @bug(_finds("G4", RECALL, stops_s=(0.1,), fences=("manual",)))
 def a_lost_role_stops_nothing(patch):
-    def may_go_on(self):
-        self._custody.hear()
-        self._custody.extend(is_working=True)
-        lock = self._custody.holder
-        self._holder.deadline_s = lock.deadline_s
-        return not lock.lost
-
-    patch.setattr(Term, "_may_go_on", may_go_on)
+    alter_facts(patch, Mode.RUNNING, _with_role_as_good_as_the_lock)
 
 
 @bug(_finds("G1", RECALL, **MANUAL))
 def the_lock_is_given_back_before_the_check(patch):
-    _before(patch, Custody, "end", lambda it, *_: it._renewals and it.lock.give_back(it.held))
+    def give_back(decision, facts):
+        return decision.with_errand(Errand.RELEASE_LOCK) if facts.lock.lease else decision
+
+    alter_decisions(patch, Mode.STOPPING, give_back)
 
 
 @bug(_finds("G1", CUT))
 def the_watchdog_is_disarmed_before_the_check(patch):
-    _before(patch, Custody, "end", lambda it, *_: it._node.watchdog.disarm())
+    alter_decisions(patch, Mode.STOPPING, lambda decision, _: with_timers(decision, fence_s=inf))
 
 
 @bug(_finds("G2", CUT, stops_s=(0.1,)))
 def disarming_needs_a_quorum(patch):
-    def ask_first(it, *_):
-        watchdog, disarm = it._node.watchdog, type(it._node.watchdog).disarm
-        watchdog.disarm = lambda: (it.lock.clear(), disarm(watchdog))
+    def ask_first(decision, facts):
+        return with_timers(decision, fence_s=None) if facts.lock.is_owed else decision
 
-    _before(patch, Custody, "end", ask_first)
+    alter_decisions(patch, Mode.RELEASING, ask_first)
 
 
 @bug(_finds("G1", CUT, **MANUAL))

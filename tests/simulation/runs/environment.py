@@ -46,6 +46,8 @@ from tests.simulator.network import DETECTION_S, Seeded, SimPort
 from tests.simulator.ports import SimLink
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     import pytest
 
     from tests.simulator.electorates import Voters
@@ -145,7 +147,7 @@ class Environment:
         patch.setattr(Follower, "has_agent", property(lambda it: has_agent(it) and not self.is_earlier()))
         patch.setattr(confirmer, "_beaters", {})
         patch.setattr(Client, "dialer", _Dialer(self))
-        patch.setattr(Stop, "wait", lambda stop, timeout_s=inf: self._wait(stop, timeout_s))
+        patch.setattr(Stop, "wait", lambda *arguments, **options: self._wait(*arguments, **options))
         patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "defer_signals", lambda self: None)
@@ -221,9 +223,12 @@ class Environment:
             node._replace(status="failed") if node.name in failed else node for node in self.net.members()
         )
 
-    def _wait(self, stop: Stop, timeout_s: float) -> bool:
-        if timeout_s > 0 and not stop.is_set():
-            with stop.waking(current().wake):
+    def _wait(self, stop: Stop, timeout_s: float = inf, *, until: Future | None = None) -> bool:
+        over = Stop(stop)
+        if until is not None:
+            until.add_done_callback(lambda _: over.set())
+        if timeout_s > 0 and not over.is_set():
+            with over.waking(current().wake):
                 self.machines.sleep(timeout_s)
         return stop.is_set()
 

@@ -86,7 +86,7 @@ class Simulation:
         """Raises Violation."""
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
-            self.environment.set_up(patch)
+            self._set_up(patch)
             patch.setattr(command_runs, "Run", lambda *args: self._call_named(current().name).make_run(*args))
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._judge_of_takeovers.set_up(patch)
@@ -111,6 +111,9 @@ class Simulation:
             finally:
                 self._kill_all()
                 self.environment.close()
+
+    def _set_up(self, patch: pytest.MonkeyPatch) -> None:
+        self.environment.set_up(patch)
 
     def _commands(self) -> list[tuple[str, int, float]]:
         return [call.watchdog.command() for call in self.calls if call.watchdog and call.watchdog.is_running]

@@ -8,21 +8,24 @@ G5  in a schedule without a fault, no work stops that nobody has asked to stop
 G6  from the success of a pin until somebody ends it, no other node starts, nothing is reset, and the work
     stops only with its supervisor
 G7  work that ran without a role is adopted only if no other node has worked beside it
+
+`tied/judge.py` has the claims about the members, M1 to M6, which each script must keep too.
 """
 
 import sys
 from enum import Enum
+from functools import partial
 from itertools import cycle
 from random import Random
+from signal import SIGKILL, SIGTERM
 from typing import NamedTuple
-
-import pytest
 
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.patience import Patience
 from polity_cli.maintenance.pin import Pinning, Unpinning
 from polity_cli.run import work_lock
+from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.judges.operation import Violation
@@ -32,7 +35,10 @@ from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
-from tests.simulation.runs.tied_machine import Machine
+from tests.simulation.runs.tied import deeds, seams
+from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.machine import Machine
+from tests.simulation.runs.tied.units import Habits
 from tests.simulator.electorates import ROLE
 
 HOLDER = "the holder"
@@ -64,7 +70,7 @@ class Care(Enum):
 
 
 class Script(NamedTuple):
-    """`fences` are those of the first nodes. The stops take `stops_s` in turn."""
+    """`fences` are those of the first nodes. In its stops, a disk stays busy for `stops_s` in turn."""
 
     incidents: tuple[Incident, ...]
     fences: tuple[str, ...] = ("watchdog", "watchdog")
@@ -77,6 +83,12 @@ class Script(NamedTuple):
     seed: int = 0
     adopter: str = ""
     """The work runs on this node before `add`. Later nodes are added once it has a role, or is gone."""
+    units: tuple[str, ...] = ("data.mount", "db.service")
+    habits: Habits = Habits()
+    health: HealthCheck | None = None
+    restarts: int | None = None
+    systemctl_s: float = 0.002
+    preempted_s: float = 0.0
 
 
 class Ties(Simulation):
@@ -86,28 +98,31 @@ class Ties(Simulation):
         self.starts, self.resets, self.is_over, self._is_paused = [], [], False, False
         self._operators, self._paused_s = [], 0.0
         self.next_stop_s = cycle(script.stops_s).__next__
-        self._machines = {
-            f"n{i}": Machine(self, f"n{i}", fence, script.lease_s) for i, fence in enumerate(script.fences)
-        }
+        self._machines = {f"n{i}": Machine(self, f"n{i}", fence) for i, fence in enumerate(script.fences)}
         self.stops, self.pins, self.replacements = [], 0, 0
-        self._pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
+        self.pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
         self._untied = script.adopter
         self._added = set()
         self._has_pins = any(incident.kind is Care.PIN for incident in script.incidents)
         self._reporting = Reporting(self.environment)
         if script.adopter:
-            self._machines[script.adopter].has_work = True
+            self._machines[script.adopter].start_untied()
         for turn, machine in enumerate(self._machines.values()):
             self.environment.net.call_at(0.5 + turn, self._add_tie, machine)
 
-    def run(self):
-        with pytest.MonkeyPatch.context() as patch:
-            shipped = self.environment.set_up
-            if self._has_pins:
-                patch.setattr(
-                    self.environment, "set_up", lambda own: (shipped(own), self._reporting.set_up(own))
-                )
-            super().run()
+    def _set_up(self, patch):
+        super()._set_up(patch)
+        seams.set_up(patch, self.environment, self._machines)
+        if self._has_pins:
+            self._reporting.set_up(patch)
+
+    def accuse(self, text):
+        """Raise in the main thread, because a thread of the supervisor would put the error into a future."""
+
+        def fail(_):
+            raise Violation(text)
+
+        self._later(0.0, fail)
 
     def _start_agent(self, node):
         if self._has_pins:
@@ -120,11 +135,11 @@ class Ties(Simulation):
             self._later(0.1, self._add_tie, machine)
             return
         self._added.add(machine.node)
-        machine.start_supervisor(adopts=machine.node == self._untied)
+        machine.add_tie(adopts=machine.node == self._untied)
 
     def on_carry_on(self, machine):
         if machine.node == self._untied and (self.starts or machine.was_restarted):
-            raise Violation(f"G7: {machine.node} adopts work that may not have run alone")
+            self.accuse(f"G7: {machine.node} adopts work that may not have run alone")
         if machine.node == self._untied:
             self._untied = ""
 
@@ -133,29 +148,29 @@ class Ties(Simulation):
         has_fault = not all(isinstance(incident.kind, Care) for incident in self.script.incidents)
         is_second_copy = machine.node == self._untied and bool(self.starts)
         if not (has_fault or is_second_copy) and len(self.stops) > self._allowed_stops:
-            raise Violation(f"G5: the work stops on {machine.node}, although nobody has asked for that")
-        if self._pinned_to == machine.node and not (machine.ending.is_set() or machine.was_restarted):
-            raise Violation(f"G6: the pinned work stops on {machine.node}")
+            self.accuse(f"G5: the work stops on {machine.node}, although nobody has asked for that")
+        if self.pinned_to == machine.node and not (machine.program.ending.is_set() or machine.was_restarted):
+            self.accuse(f"G6: the pinned work stops on {machine.node}")
 
     def on_start(self, machine):
         self.starts.append((machine.node, self.environment.net.now_s))
         if machine.node == self._untied:
             self._untied = ""
-        if self._pinned_to not in (None, machine.node):
-            raise Violation(f"G6: the work starts on {machine.node}, but is pinned to {self._pinned_to}")
+        if self.pinned_to not in (None, machine.node):
+            self.accuse(f"G6: the work starts on {machine.node}, but is pinned to {self.pinned_to}")
         if [node for node in self._holders() if node != self._untied] != [machine.node]:
-            raise Violation(f"G1: the work is on {' and '.join(self._holders())}")
+            self.accuse(f"G1: the work is on {' and '.join(self._holders())}")
         is_overruled = any(
             it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
         )
         if self._is_paused and not is_overruled:
-            raise Violation(f"G3: the work starts on {machine.node} during a pause")
+            self.accuse(f"G3: the work starts on {machine.node} during a pause")
 
     def on_reset(self, machine):
-        if self._pinned_to == machine.node:
-            raise Violation(f"G6: {machine.node} is reset during a pin")
+        if self.pinned_to == machine.node:
+            self.accuse(f"G6: {machine.node} is reset during a pin")
         if machine.fence != "watchdog" or not (machine.has_work or machine.has_failed):
-            raise Violation(f"G2: {machine.node} is reset without need")
+            self.accuse(f"G2: {machine.node} is reset without need")
         self.resets.append(machine.node)
         self.environment.tell(machine.node, "its watchdog resets it")
         self._apply_incident(Incident(0.0, machine.node, Kind.CRASH, ("5",)))
@@ -171,22 +186,26 @@ class Ties(Simulation):
         node = incident.node if incident.node != HOLDER else self.starts[-1][0] if self.starts else "n0"
         machine, kind = self._machines.get(node), incident.kind
         other = "n1" if node == "n2" else "n2"
+        was_up = machine is not None and self.environment.net.is_up(node)
         super()._apply_incident(incident._replace(node=node))
         if back := {Kind.CRASH: Kind.RESTART, Kind.PAUSE: Kind.RESUME}.get(kind):
             self._later(float(incident.to[0]), self._apply_incident, Incident(0.0, node, back))
         match kind:
             case Kind.CRASH if machine:
                 machine.lose_power()
-            case Kind.RESTART if node in self._added:
-                machine.start_supervisor()
+            case Kind.RESTART if machine and not was_up:
+                machine.boot(is_tied=node in self._added)
             case Kind.PAUSE if machine:
                 machine.has_failed = True
-            case Kind.KILL_RUNNER if machine:
-                machine.kill_supervisor()
-            case Kind.STOP if machine and machine.ending:
-                machine.ending.set()
-            case Act.FAIL if machine and machine.running and not machine.running.done():
-                machine.running.set_result("it has crashed")
+                machine.judge.on_freeze()
+            case Kind.KILL_RUNNER if was_up:
+                machine.supervisor.kill(SIGKILL)
+            case Kind.STOP if was_up:
+                machine.supervisor.kill(SIGTERM)
+            case Act.FAIL if was_up:
+                machine.services[-1].exit()
+            case Deed() if was_up:
+                machine.systemd.call_later(0, partial(deeds.do, machine, kind, *incident.to))
             case Act.DRAIN:
                 self._order(Verb.DRAIN, other, node)
             case Act.PAUSE if not any(it.order.verb is Verb.PAUSE for it in self._operators):
@@ -203,10 +222,10 @@ class Ties(Simulation):
             case Care.UNPIN:
                 self._as_user(other, self._unpin)
             case Care.RELOAD if machine:
-                machine.reload(int(incident.to[0]))
+                deeds.reload(machine, int(incident.to[0]))
             case Care.REFENCE if machine:
                 self._allowed_stops += machine.is_at_work and machine.fence != incident.to[0]
-                machine.reload(self.script.lease_s, incident.to[0])
+                deeds.reload(machine, self.script.lease_s, incident.to[0])
 
     def _as_user(self, node, command):
         def run():
@@ -225,7 +244,7 @@ class Ties(Simulation):
         self.environment.say("the pin has succeeded")
         self.pins += 1
         if unpins == self._unpins:
-            self._pinned_to = pinning.nodes[ROLE]
+            self.pinned_to = pinning.nodes[ROLE]
 
     def _unpin(self, patience):
         self._end_pin()
@@ -237,7 +256,7 @@ class Ties(Simulation):
             self._unpinning -= 1
 
     def _end_pin(self):
-        self._pinned_to = None
+        self.pinned_to = None
         self._unpins += 1
 
     def _order(self, verb, by, target):
@@ -279,20 +298,27 @@ class Ties(Simulation):
             self._as_user("n2", self._unpin)
             net.run(net.now_s + 12)
 
+        for machine in self._machines.values():
+            if machine.judge.may_be_stopped:
+                self._apply_incident(Incident(0.0, machine.node, Deed.START, (machine.services[-1].name,)))
+
         def is_at_work():
             return any(
-                it.is_at_work and self._judge_of_takeovers.newest(ROLE).holder == it.node
+                it.is_at_work
+                and all(unit.is_active for unit in it.members)
+                and self._judge_of_takeovers.newest(ROLE).holder == it.node
                 for it in self._machines.values()
             )
 
         net.run(net.now_s + _RECOVERY_S, done=is_at_work)
+        net.run(net.now_s)  # for an accusation of this moment
         if not is_at_work():
             raise Violation("G4: the work does not come back")
 
     def _kill_all(self):
         self.is_over = True
         for machine in self._machines.values():
-            machine.kill_supervisor()
+            machine.program.kill()
         super()._kill_all()
 
 

@@ -1,0 +1,115 @@
+"""Random schedules of all that people and faults can do to a tie.
+
+`python -m tests.simulation.runs.member_schedules SEED` prints the log of one.
+"""
+
+import sys
+from random import Random
+
+from polity_cli.run.job import HealthCheck
+from polity_cli.units.definition import is_mount
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.program import START_S
+from tests.simulation.runs.tied.units import REQUIRED, Habits
+from tests.simulation.runs.ties import HOLDER, Act, Care, Script, play
+
+_GROUPS = (
+    ("db.service",),
+    ("db.service", "web.service"),
+    ("data.mount", "db.service"),
+    ("data.mount", "db.service", "web.service"),
+    ("data.mount", "db.service", "web.service"),
+    ("data.mount", "logs.mount", "web.service"),
+    ("db.service", "data.mount", "web.service"),
+)
+_WEIGHTS = {
+    **dict.fromkeys(Deed, 1),
+    **dict.fromkeys((Kind.STOP, Kind.PAUSE, Kind.SCATTER, Act.DRAIN, Act.PAUSE), 0.5),
+    **dict.fromkeys((Kind.KILL_RUNNER, Kind.CRASH, Kind.ISOLATE_HOLDER, Kind.RECALL, Care.REFENCE), 1),
+    **dict.fromkeys((Care.PIN, Care.UNPIN, Deed.CRASH), 3),
+    **dict.fromkeys((Deed.START, Deed.STOP, Deed.RESTART, Care.RELOAD), 4),
+}
+_CHECK = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
+
+
+def draw_members(seed):
+    rng = Random(seed)
+    units = rng.choice(_GROUPS)
+    fences = ["watchdog", "manual"] if any(map(is_mount, units)) else ["watchdog", None, None]
+    script = Script(
+        incidents=(),
+        fences=(rng.choice(fences),) * rng.choice((1, 2, 2)),
+        stops_s=tuple(rng.choices((0.0, 0.0, 2.0, 35.0), k=3)),
+        lease_s=rng.choice((5, 10, 20)),
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
+        seed=seed,
+        adopter=rng.choice(("", "", "n0")),
+        units=units,
+        habits=Habits(rng.choice((0.01, 0.3, 2.0)), rng.choice((0.001, 0.3, 2.0)), rng.choice((0.0, 4.0))),
+        health=rng.choice((None, _CHECK, _CHECK)),
+        restarts=rng.choice((None, 2)),
+        systemctl_s=rng.choice((0.01, 0.01, 0.1)),
+    )
+    incidents = tuple(_incidents(rng, script))
+    return script._replace(incidents=incidents, preempted_s=rng.choice((0.0, 0.2)))
+
+
+def _incidents(rng, script):
+    """Each schedule leaves out many kinds of step, so that the others meet more often."""
+    kinds = [kind for kind in _WEIGHTS if _is_possible(kind, script)]
+    kinds = [kind for kind in kinds if rng.random() < 0.25 + _WEIGHTS[kind] / 8] or kinds
+    at_s = rng.choice((0.6, 4.0, 10.0))
+    if rng.random() < 0.3:
+        yield Incident(at_s, HOLDER, Care.PIN)
+    for kind in rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=rng.randrange(6, 16)):
+        at_s += _pause_s(rng, script)
+        node = rng.choice((HOLDER, HOLDER, HOLDER, "n0", f"n{len(script.fences) - 1}"))
+        if kind in (Kind.ISOLATE_HOLDER, Kind.SCATTER):
+            yield Incident(at_s, "n2", kind)
+            yield Incident(at_s + rng.choice((1.0, 7.0, 22.0)), "all", Kind.CLEAR)
+        else:
+            yield Incident(at_s, node, kind, (rng.choice(_targets(kind, script)),))
+
+
+def _pause_s(rng, script):
+    """Often aim at a window that the previous step has opened: a look, a start, a stop or a replacement."""
+    habits = script.habits
+    window_s = rng.choice((3 * script.systemctl_s, habits.start_s, habits.stop_s, START_S))
+    return rng.choice((window_s * rng.uniform(0.0, 1.2), rng.uniform(1.0, 9.0)))
+
+
+def _is_possible(kind, script):
+    if kind is Deed.LET_GO:  # the command refuses while another node has the tie
+        return len(script.fences) == 1
+    if kind is Kind.PAUSE:  # only a fence covers a frozen machine
+        return None not in script.fences
+    return bool(_targets(kind, script))
+
+
+def _targets(kind, script):
+    mounts = [unit for unit in script.units if is_mount(unit)]
+    services = [unit for unit in script.units if unit not in mounts]
+    required = [REQUIRED] if "web.service" in services else []
+    match kind:
+        case Deed.START | Deed.STOP | Deed.RESTART:
+            return 2 * services + mounts + required
+        case Deed.MOUNT | Deed.UMOUNT:
+            return mounts
+        case Deed.CRASH:
+            return 2 * services + required
+        case Deed.SICKEN:
+            return services
+        case Deed.FAIL_STARTS | Deed.HANG_STARTS | Deed.HANG_STOPS:
+            return script.units
+        case Deed.STALL | Kind.CRASH | Kind.PAUSE:
+            return ["1", "4", "22"]
+        case Care.RELOAD:
+            return ["5", "10", "20"]
+        case Care.REFENCE:
+            return ["watchdog", "manual"]
+    return [""]
+
+
+if __name__ == "__main__":
+    print(*play(draw_members(int(sys.argv[1]))).environment.lines, sep="\n")

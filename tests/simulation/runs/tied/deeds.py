@@ -1,0 +1,124 @@
+"""What people and faults do to the units of one machine. An incident's `to` has the unit or the seconds."""
+
+from contextlib import suppress
+from enum import Enum
+from functools import partial
+from math import inf
+
+from polity_cli.errors import Unfit
+from polity_cli.units.definition import is_mount
+from polity_cli.units.supervisor.orders import LetGo, Replace
+from tests.simulation.runs.tied.program import START_S
+from tests.simulation.runs.tied.units import APPENDED
+
+_TROUBLE_S = 12.0
+"""How long a unit misbehaves: for the next step or two of a schedule."""
+_UNTIED_S = 1.0
+"""From `polity service remove` until the next `add`."""
+
+
+class Deed(Enum):
+    START = "a user starts"
+    STOP = "a user stops"
+    RESTART = "a user restarts"
+    MOUNT = "a user runs `mount` for"
+    UMOUNT = "a user runs `umount --lazy` for"
+    RESTART_SUPERVISOR = "a user restarts its supervisor"
+    APPEND = "its supervisor gets a line with a further service"
+    LET_GO = "a user removes the tie with --keep-running, and adds it again"
+    CRASH = "this service crashes:"
+    SICKEN = "this service fails its checks:"
+    FAIL_STARTS = "starts of this unit fail:"
+    HANG_STARTS = "starts of this unit hang:"
+    HANG_STOPS = "stops of this unit hang:"
+    STALL = "the main thread of its supervisor stalls for these seconds:"
+
+
+_TROUBLES = {
+    Deed.SICKEN: ("is_sick", True),
+    Deed.FAIL_STARTS: ("fails_to_start", True),
+    Deed.HANG_STARTS: ("start_s", inf),
+    Deed.HANG_STOPS: ("stop_s", inf),
+}
+
+
+def do(machine, deed, target=""):
+    if not machine.is_tied:
+        return
+    unit = machine.systemd.units.get(target)
+    match deed:
+        case Deed.START | Deed.RESTART:
+            machine.judge.on_start_by_person(unit)
+            _systemctl(machine, deed.name.lower(), unit)
+        case Deed.STOP:
+            _stop(machine, unit)
+        case Deed.MOUNT | Deed.UMOUNT:
+            _by_hand(machine, deed, unit)
+        case Deed.RESTART_SUPERVISOR:
+            _systemctl(machine, "restart", machine.supervisor)
+        case Deed.APPEND if APPENDED not in machine.stored_units and machine.program.takes_orders:
+            machine.stored_units += (APPENDED,)
+            machine.write_units()
+            reload(machine, machine.job.bounds.lease_s)
+        case Deed.LET_GO if machine.program.takes_orders:
+            machine.program.submit(LetGo(), partial(_tie_anew, machine))
+        case Deed.CRASH:
+            unit.exit()
+        case Deed.STALL:
+            machine.judge.on_freeze()
+            machine.program.stall(float(target))
+        case trouble if trouble in _TROUBLES:
+            setattr(unit, *_TROUBLES[trouble])
+            machine.systemd.call_later(_TROUBLE_S, machine.reset_habits)
+
+
+def reload(machine, lease_s, fence=None):
+    """Do as `polity service add` does with a changed line. Another fence needs a restart."""
+    if not (machine.is_tied and machine.program.takes_orders):
+        return
+    fence = fence or machine.fence
+    cause = "--fence has changed" if fence != machine.fence else ""
+    machine.judge.on_reload(lease_s)
+    machine.program.submit(Replace(("polity",), START_S / 3, lease_s, fence=fence, restart_cause=cause))
+
+
+def _systemctl(machine, verb, unit):
+    with suppress(Unfit):
+        machine.systemd.submit(verb, unit.name)
+
+
+def _stop(machine, unit):
+    running = [service for service in machine.services if service.main_pid and not _is_going(service)]
+    _systemctl(machine, "stop", unit)
+    # Without a pin, a mount that goes is a failure, whoever has caused it.
+    stopped = [] if is_mount(unit.name) else list(filter(_is_going, running))
+    machine.judge.on_stop_by_person(stopped)
+
+
+def _is_going(service):
+    if service.job is not None:
+        return service.job.kind == "stop" or service.result != "success"
+    return service.active_state == "deactivating"
+
+
+def _by_hand(machine, deed, mount):
+    judge = machine.judge
+    judge.is_by_hand = True
+    if deed is Deed.UMOUNT:
+        mount.unmount_by_hand(is_lazy=True)
+    elif not mount.is_mounted:
+        if not machine.has_permit:
+            judge.strays.add(mount)
+        mount.mount_by_hand()
+    judge.is_by_hand = False
+
+
+def _tie_anew(machine):
+    def add():
+        if machine.supervisor.is_down:
+            machine.add_tie(adopts=all(unit.is_active for unit in machine.members))
+        else:
+            machine.systemd.call_later(_UNTIED_S, add)
+
+    machine.remove_tie()
+    machine.systemd.call_later(_UNTIED_S, add)

@@ -1,0 +1,241 @@
+"""A node with a tie: the model of systemd with the shipped units, and work that outlives processes."""
+
+import os
+import shutil
+from collections import defaultdict
+from functools import partial
+from pathlib import Path
+from signal import SIGKILL
+
+from polity_cli.run.job import Bounds, Job
+from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.guards import unit_texts
+from polity_cli.units.tie import Line, Tie
+from tests.simulation.runs.process import current
+from tests.simulation.runs.tied.judge import MemberJudge
+from tests.simulation.runs.tied.program import Program
+from tests.simulation.runs.tied.units import REQUIRED, TEXTS, is_present
+from tests.simulation.runs.tied.watchdog import Watchdog
+from tests.simulator.electorates import ROLE
+from tests.simulator.systemd import External, Systemd
+
+_UMOUNT_WAITS_S = 7.0
+"""`umount` waits this long for a busy disk. That bridges the pauses of a stop, which then ends on time."""
+_POLL_S = 0.05
+"""How soon a caller of `systemctl` sees that its jobs have ended."""
+
+
+class _Tie(Tie):
+    runtime_folder = ""
+    """A real folder, and another one for each node."""
+
+
+class Machine:
+    """`world` hears of starts, stops and resets, and says how long the disks stay busy in each stop."""
+
+    def __init__(self, world, node, fence):
+        script = world.script
+        self.node = node
+        self.definition = Definition(ROLE, script.units, fence=fence, restarts=script.restarts)
+        self.stored_units = script.units
+        """Those of the stored line, which the next program reads."""
+        bounds = Bounds.of_lease(script.lease_s)
+        self.job = Job(ROLE, (), bounds, wait=True, takes_over=True, unit="db.service", health=script.health)
+        self.tie = _Tie("db.service")
+        self.tie.runtime_folder = f"{world.environment.folder}/run-{node}/db"
+        self.is_tied = False
+        self.has_work = False
+        """Whether a member is here. A disk that a person has mounted on a standby does not count."""
+        self.has_failed = False
+        """Whether the supervisor was killed or frozen since the device was last disarmed."""
+        self.was_restarted = False
+        """Whether the supervisor has ended, or was killed, since it last took up the work."""
+        self.watchdog = Watchdog(world, self)
+        self.program = Program(world, self)
+        self._world = world
+        self._net = world.environment.net
+        self._is_stopping = False
+        self._busy_until_s = 0.0
+        self.boot(is_tied=False)
+
+    @property
+    def fence(self):
+        return self.definition.fence
+
+    @property
+    def members(self):
+        return [self.systemd.units[name] for name in self.definition.units]
+
+    @property
+    def services(self):
+        return [self.systemd.units[name] for name in self.definition.services]
+
+    @property
+    def has_permit(self):
+        return os.path.exists(self.tie.permit)
+
+    @property
+    def is_at_work(self):
+        return self.has_work and not self._is_stopping
+
+    # Boots and ties
+
+    def boot(self, *, is_tied):
+        def call_at(at_s, act):
+            self._net.call_at(at_s, lambda _: act(), node=self.node)
+
+        self.systemd = Systemd(self._net.clock, call_at, os.path.exists, self._wait_until)
+        for name, text in TEXTS.items():
+            add = self.systemd.add_mount if is_mount(name) else self.systemd.add_service
+            add(name, text)
+        self.supervisor = self.systemd.add_service(self.tie.supervisor)
+        self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
+        self.supervisor.stop_post = self._last_resort
+        self.judge = MemberJudge(self._world, self)
+        self.systemd.on_change += [self._on_change, self.judge.on_change]
+        if is_tied:
+            self.add_tie(adopts=False)
+
+    def lose_power(self):
+        self.has_failed = True
+        self.has_work = False
+        self.was_restarted = True
+        self.systemd.power_off()
+        self.program.kill()
+        self.program.on_answer()
+        self.watchdog.lose_power()
+        shutil.rmtree(os.path.dirname(self.tie.runtime_folder), ignore_errors=True)
+
+    def start_untied(self):
+        self.has_work = True
+        for turn, name in enumerate(self.stored_units):
+            self.systemd.call_later(turn * _POLL_S, partial(self.systemd.submit, "start", name))
+
+    def add_tie(self, *, adopts):
+        self.is_tied = True
+        if self._net.is_up(self.node):
+            self.reset_habits()
+            self.write_units()
+            self.program.shall_adopt = adopts
+            self.systemd.submit("start", self.tie.supervisor)
+
+    def remove_tie(self):
+        self.is_tied = False
+        self.systemd.reload({name: [text] for name, text in TEXTS.items()})
+        self.systemd.submit("stop", self.tie.supervisor)
+
+    def write_units(self):
+        definition = self.definition._replace(units=self.stored_units)
+        command = Line.for_add(["polity"], self.job, definition, {}).command
+        texts = {self.tie.supervisor: [unit_texts.supervisor(self.tie, command, [])]}
+        for name in definition.units:
+            state = defaultdict(str, self.systemd.units[name].properties())
+            texts[name] = [TEXTS[name], unit_texts.member(self.tie, definition, name, state)]
+        self.systemd.reload(texts)
+
+    def reset_habits(self):
+        """Have each unit start and stop as the script says, and be healthy."""
+        for name in TEXTS.keys() - {REQUIRED}:
+            self._world.script.habits.apply_to(self.systemd.units[name])
+
+    # What the supervisor's threads call
+
+    def run(self, *words):
+        """Run `systemctl`. Its request and its answer each take time, in which the units may change."""
+        way_s = self._world.script.systemctl_s / 2
+        self._sleep_until(self._net.now_s + way_s)
+        if words[1] == "stop":
+            self._note_stop()
+        answer = self.systemd.run(*words)
+        self._sleep_until(self._net.now_s + way_s)
+        return answer
+
+    def lose_processor(self):
+        self._sleep_until(self._net.now_s + self._world.script.preempted_s)
+
+    def processes_in(self, groups):
+        return {service.main_pid for service in self.services if service.control_group in groups} - {0}
+
+    def signal_all(self, pids, number):
+        for service in self.services:
+            if service.main_pid in pids:
+                service.kill(number)
+
+    def evict(self, mount):
+        self._note_stop()
+        if self._busy_until_s < self._net.now_s + _UMOUNT_WAITS_S:
+            self._sleep_until(self._busy_until_s)
+        mount.unmount_by_hand()
+
+    def on_permit(self):
+        if not self.has_permit:
+            self.judge.on_permit()
+        if self.has_work:
+            self._world.on_carry_on(self)
+        self.was_restarted = False
+
+    def _sleep_until(self, at_s):
+        while self._net.now_s < at_s:
+            current().sleep_until(at_s)
+
+    def _wait_until(self, is_done):
+        while not is_done():
+            current().sleep(_POLL_S)
+
+    # The work
+
+    def _on_change(self, unit):
+        self._world.environment.tell(self.node, f"{unit.name} is {unit.sub_state}")
+        if unit.name not in self.stored_units:
+            return
+        is_here = any(map(is_present, self.members))
+        if self.has_work and not is_here:
+            self.has_work = False
+            self._world.environment.tell(self.node, "the work is gone")
+        elif is_present(unit) and not self.has_work and unit not in self.judge.strays:
+            self.has_work = True
+            self._is_stopping = False
+            self._world.environment.tell(self.node, "the work starts")
+            self._world.on_start(self)
+
+    def _note_stop(self):
+        """Make the disks busy. So only a supervisor that keeps trying ends the work, and no KILL does."""
+        if not self.is_at_work:
+            return
+        self._is_stopping = True
+        self._world.on_stop(self)
+        busy_s = self._world.next_stop_s()
+        self._busy_until_s = self._net.now_s + busy_s
+        for mount in self.systemd.mounts:
+            mount.is_busy = mount.is_mounted
+            self.systemd.call_later(busy_s, partial(setattr, mount, "is_busy", False))
+
+    # The supervisor's unit
+
+    def _spawn_supervisor(self):
+        os.makedirs(self.tie.runtime_folder, exist_ok=True)
+        self.program.spawn()
+
+    def _last_resort(self, on_done):
+        """Do what `last_resort.sh` does, and then remove the RuntimeDirectory=."""
+        self.was_restarted = True
+        self.program.on_answer()
+        listing = Path(self.tie.members_file)
+        names = listing.read_text().split() if listing.exists() else []
+        kill_at_s = self._net.now_s + self.job.bounds.kill_grace_s
+        jobs = []
+
+        def finish():
+            if self._net.now_s < kill_at_s and not all(job.result for job in jobs):
+                self.systemd.call_later(_POLL_S, finish)
+                return
+            for name in names:
+                self.systemd.units[name].kill(SIGKILL)
+            self.systemd.submit("stop", "--job-mode=ignore-dependencies", *names)
+            shutil.rmtree(self.tie.runtime_folder)
+            on_done()
+
+        if names and self.has_permit:
+            os.unlink(self.tie.permit)
+            jobs += self.systemd.submit("stop", *names)
+        finish()

@@ -1,0 +1,99 @@
+"""The parts of a supervisor that need the kernel. Each class replaces the shipped one of its name."""
+
+from polity_cli.run import reasons
+from polity_cli.units.supervisor.orders import Orders
+from tests.simulation.runs.process import current
+
+
+def _do_nothing(*_, **__):
+    pass
+
+
+class Upkeep:
+    begin = check_fit = _do_nothing
+
+
+class AddressKeeper:
+    """The simulated ties have no address."""
+
+    __init__ = keep = drop = remove = leave = check_cards = _do_nothing
+    is_kept = True
+    is_set = True
+
+    def presence(self):
+        return ""
+
+
+class Control:
+    start = publish = _do_nothing
+
+    def __init__(self, program):
+        self.orders = Orders()
+        self._program = program
+
+    def execute(self, order, inheritance, report):
+        self._program.execute(order, inheritance)
+
+    def announce(self):
+        self._program.on_answer()
+
+    def stop_cause(self):
+        return reasons.SHUTDOWN
+
+
+class Mount:
+    def __init__(self, machine, unit):
+        self._machine = machine
+        self._unit = machine.systemd.units[unit]
+        self.point = self._unit.where
+
+    def shares_device_with(self, other):
+        return False
+
+    def note_presence(self):
+        return self._unit.is_mounted
+
+    def presence(self, *, is_thorough=True):
+        return f"{self.point} is still mounted" if self._unit.is_mounted else ""
+
+    def hides_files_of(self, pids):
+        """A simulated service opens its files at its start, and so never below its mount."""
+        return False
+
+    def evict(self, signal_number):
+        self._machine.evict(self._unit)
+
+
+class Checker:
+    """A check passes if all services answer. The object is its own descriptor."""
+
+    def __init__(self, machine, check):
+        self.results = self
+        self.pid = machine.systemd.new_pid()
+        self.unread = []
+        self._machine = machine
+        self._interval_s = check.interval_s
+        self._is_closed = False
+        current().threads.append(self)  # so it ends with a kill
+        machine.systemd.call_later(self._interval_s, self._check)
+
+    def read(self):
+        failures = self.unread
+        self.unread = []
+        return failures
+
+    def close(self):
+        self._is_closed = True
+
+    kill = close
+
+    def _check(self):
+        if self._is_closed:
+            return
+        machine = self._machine
+        has_passed = all(service.answers for service in machine.services)
+        failure = "" if has_passed else f"no answer at {machine.systemd.now():.3f} s"
+        machine.judge.on_check(failure)
+        self.unread.append(failure)
+        machine.program.waker.wake()
+        machine.systemd.call_later(self._interval_s, self._check)
