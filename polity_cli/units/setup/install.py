@@ -133,7 +133,7 @@ def check_can_let_go(tie: Tie) -> None:
             f"{tie.definition().text} does not run on this node",
             hint="leave out --keep-running here, and give it last, on the node that runs the service",
         )
-    if not control.takes_orders(tie):
+    if not supervisor.takes_orders:
         raise Unfit(
             f"{tie.supervisor} is of an earlier version, and cannot end without its members",
             hint="when the service may stop, leave out --keep-running",

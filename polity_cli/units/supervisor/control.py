@@ -58,7 +58,8 @@ class Control:
         self._has_record = threading.Event()
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
-        """Take orders from now on. Raises OSError."""
+        """Take orders from now on. Questions wait for the first `publish`. Raises OSError."""
+        start_thread("polity record", self._serve_record, _listen(self._tie, _RECORD, 0o666))
         start_thread("polity control", self._serve, _listen(self._tie, _ORDERS, 0o600), on_reload_error)
 
     def publish(self, record: Record) -> None:
@@ -66,9 +67,6 @@ class Control:
         is_news = self._record is None or record.left != self._record.left
         if is_news and record.mode is not Mode.ENDED:
             _note_block(self._tie, record)
-        if self._record is None:
-            with suppress(FileNotFoundError):
-                start_thread("polity record", self._serve_record, _listen(self._tie, _RECORD, 0o666))
         self._record = record
         self._has_record.set()
 
