@@ -13,7 +13,10 @@ from polity_cli.units.members.observer import Observer
 from polity_cli.units.members.states import awaits_restart, is_running, is_up, time_of
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
-_OF_NEEDS = ("ActiveState", "SubState", "ActiveExitTimestampMonotonic", "InactiveExitTimestampMonotonic")
+_OF_NEEDS = (
+    *("ActiveState", "SubState", "NRestarts", "StopPropagatedFrom"),
+    *("ActiveExitTimestampMonotonic", "InactiveExitTimestampMonotonic"),
+)
 
 
 class Lookout:
@@ -73,8 +76,9 @@ class Lookout:
         """
         well_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
         left_s = _stop_began_s(state)
-        for name, other in systemd.closure([unit], _NEEDS, _OF_NEEDS).items():
-            has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s
+        needs = systemd.closure([unit], _NEEDS, _OF_NEEDS)
+        for name, other in needs.items():
+            has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s and _takes_along(name, needs)
             has_failed = other["ActiveState"] == "failed" or awaits_restart(other)
             has_failed_later = has_failed and time_of(other, "InactiveExit") > left_s
             if name != unit and (has_ended_first or has_failed_later):
@@ -89,6 +93,14 @@ class Lookout:
                 if both_run and came_later and self._members.has_hidden_files(service, mount):
                     return service, mount
         return ()
+
+
+def _takes_along(name: str, needs: Mapping[str, State]) -> bool:
+    """Return whether the end of a needed unit reaches others. Requires= passes on only its restart."""
+    if awaits_restart(needs[name]) or int(needs[name]["NRestarts"] or 0):
+        return True
+    bindings = (state[key] for state in needs.values() for key in ("BindsTo", "StopPropagatedFrom"))
+    return any(name in systemd.names_in(binding) for binding in bindings)
 
 
 def _stop_began_s(state: State) -> float:
