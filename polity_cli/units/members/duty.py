@@ -64,7 +64,7 @@ class MemberFacts(NamedTuple):
     now_s: float
     """By `time.monotonic`, which is systemd's clock."""
     look: Look | None
-    """The latest under RUN."""
+    """The latest under RUN. Under STOP, how the term has left the units."""
     patrol: Patrol | None
     """The latest under PATROL."""
     stop: StopFacts

@@ -70,6 +70,7 @@ class Group:
         self.addresses = self._members.address_keeper
         self.addresses.on_change = wake
         self._observer = Observer(self._members, systemd_signals.listener)
+        self._lookout = Lookout(self._members, self._observer)
         self._restarts = Restarts(f"{tie.runtime_folder}/restarts")
         self._wake = wake
         self._shift = _Shift(Wish())
@@ -87,6 +88,7 @@ class Group:
         if self._thread.done():
             self._thread.result()
         shift = self._shift
+        stop = _facts_of(shift.removal)  # first, so that the end of a stop never comes without its look
         finding = shift.finding
         now_s = monotonic()
         return MemberFacts(
@@ -94,7 +96,7 @@ class Group:
             now_s=now_s,
             look=finding.look,
             patrol=finding.patrol,
-            stop=_facts_of(shift.removal),
+            stop=stop,
             is_current=finding.look is not None and finding.request is shift.request,
             is_silent=now_s > shift.asked_s + _SILENT_S,
             are_addresses_set=self.addresses.is_set,
@@ -163,10 +165,23 @@ class Group:
         if wish.duty is Duty.LET_GO:
             self.addresses.leave()
         if wish.duty is Duty.STOP:
-            _unlink(self._tie.permit)
-            _unlink(self._tie.unblock_file)
-            self._shift.removal = Removal(self._members, self._wait_for_starts, is_sick=wish.is_sick)
-            self._shift.removal.gone.add_done_callback(self._wake)
+            self._begin_stop(self._shift, earlier.wish.since_s)
+
+    def _begin_stop(self, shift: _Shift, since_s: float) -> None:
+        def note_last_look(states: Mapping[str, systemd.State]) -> None:
+            shift.finding = _Finding(look=self._lookout.last_look(states, since_s))
+            self._wake()
+
+        ends_term = os.path.exists(self._tie.permit)
+        _unlink(self._tie.permit)
+        _unlink(self._tie.unblock_file)
+        shift.removal = Removal(
+            self._members,
+            self._wait_for_starts,
+            is_sick=shift.wish.is_sick,
+            on_first_look=note_last_look if ends_term else None,
+        )
+        shift.removal.gone.add_done_callback(self._wake)
 
     def _give_permit(self, environment: Mapping[str, str]) -> None:
         members = self._members
@@ -197,8 +212,8 @@ class Group:
         while True:
             shift = self._shift
             if shift.wish.duty is Duty.RUN:
-                lookout = Lookout(self._members, self._observer)
-                self._keep_looking(shift, partial(self._look_at_work, shift, lookout))
+                self._lookout = Lookout(self._members, self._observer)
+                self._keep_looking(shift, partial(self._look_at_work, shift))
             elif shift.wish.duty is Duty.PATROL:
                 self._members.reset_failed()
                 self._keep_looking(shift, partial(self._patrol, shift))
@@ -236,8 +251,8 @@ class Group:
             logger.warning("%s cannot be started: %s", start.unit, error)
             shift.refusals[start.unit] = str(error)
 
-    def _look_at_work(self, shift: _Shift, lookout: Lookout) -> _Finding:
-        look = lookout.look(shift.wish.since_s)
+    def _look_at_work(self, shift: _Shift) -> _Finding:
+        look = self._lookout.look(shift.wish.since_s)
         unit = shift.wish.remains
         if unit and look.has_crashed(unit) and self._members.end_remains(unit, look.states[unit]):
             return _Finding(look=look, cleared=unit)

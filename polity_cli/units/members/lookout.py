@@ -10,6 +10,7 @@ from polity_cli.system.systemd import State, is_down
 from polity_cli.units.members.look import Look
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.observer import Observer
+from polity_cli.units.members.sight import Sight
 from polity_cli.units.members.states import awaits_restart, is_running, is_up, time_of
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
@@ -41,6 +42,15 @@ class Lookout:
             self._latest = Look(self._definition, states, {}, jobs, needs, self._hidden(states))
         sights = {name: self._members.sight(name, state) for name, state in states.items()}
         return self._latest._replace(sights=sights)
+
+    def last_look(self, states: Mapping[str, State], since_s: float) -> Look:
+        """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
+        sights = dict.fromkeys(states, Sight())
+        latest = self._latest
+        if latest is not None and latest.states == states:
+            return latest._replace(sights=sights)
+        jobs = self._jobs(states)
+        return Look(self._definition, states, sights, jobs, self._failed_needs(states, jobs, since_s), ())
 
     def _list_for_last_resort(self) -> None:
         if self._members.names != self._listed:

@@ -34,13 +34,20 @@ class Removal:
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
+    `on_first_look` gets the states before any of them is this stop's doing.
     """
 
     def __init__(
-        self, members: Members, wait_for_starts: Callable[[], object] = lambda: None, *, is_sick: bool = False
+        self,
+        members: Members,
+        wait_for_starts: Callable[[], object] = lambda: None,
+        *,
+        is_sick: bool = False,
+        on_first_look: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
         self.left = f"{UNCHECKED} anything yet"
         self._members = members
+        self._on_first_look = on_first_look
         self._role = members.definition.role
         self.is_stopping = True
         """Whether a stop is under way, so that waiting may help."""
@@ -96,7 +103,7 @@ class Removal:
                 os.unlink(self._members.tie.unblock_file)
                 self._steps.is_forgiven = True
             try:
-                left = self._sweep(self._members.look())
+                left = self._sweep(self._look())
             except (Unfit, OSError) as error:
                 left = f"{UNCHECKED} the units: {error}"
                 self.is_stopping = False
@@ -109,6 +116,14 @@ class Removal:
             pause_s = pause_since(self._changed_s)
             self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_LOOK_S))
         return False
+
+    def _look(self) -> dict[str, State]:
+        states = self._members.look()
+        if self._on_first_look is not None:
+            with suppress(Unfit):  # the stop matters more
+                self._on_first_look(states)
+            self._on_first_look = None
+        return states
 
     def _sweep(self, states: dict[str, State]) -> str:
         """Take the next step for each member whose turn it is. Returns what is left."""

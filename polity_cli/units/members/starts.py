@@ -16,7 +16,7 @@ from typing import NamedTuple
 from polity_cli.system.systemd import is_down
 from polity_cli.units.members.duty import Duty, MemberFacts, Start, Wish
 from polity_cli.units.members.judge import Ending, Verdict, judge_down_service, judge_unit, why_follower_ended
-from polity_cli.units.members.look import Look
+from polity_cli.units.members.look import Look, tried_s
 from polity_cli.units.members.states import (
     awaits_restart,
     has_main_ended_first,
@@ -82,6 +82,16 @@ def next_step(progress: Progress, look: Look, facts: MemberFacts) -> Step:
         step = _judge(step.progress, look, facts)
     due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(look.states[unit])]
     return _with_turns(step, look, but=due)
+
+
+def stopped_s(progress: Progress, look: Look) -> float:
+    """Return the time after which a start undoes a person's stop; 0 without such a stop.
+
+    A stop counts from its beginning, since the term may end before it does.
+    """
+    if is_stopped_by_person(_accept(progress, look).progress, look):
+        return tried_s(look.definition, look.states)
+    return 0.0
 
 
 def is_stopped_by_person(progress: Progress, look: Look) -> bool:

@@ -6,8 +6,10 @@ from logging import ERROR, INFO
 from polity_cli.run import reasons
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
+from polity_cli.units.members import starts
 from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.members.removal import BLOCKED_S
+from polity_cli.units.members.starts import Progress
 from polity_cli.units.supervisor.orders import LetGo
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, obedience
@@ -79,7 +81,8 @@ def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Rema
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_LINE,
     )
-    state = state._replace(stopping=stopping)
+    progress = state.progress if state.mode is Mode.RUNNING else Progress()  # under a pin nothing is judged
+    state = state._replace(stopping=stopping, progress=progress)
     return Transition(Mode.STOPPING, state, f"stops the members, because {why}", remarks)
 
 
@@ -87,6 +90,7 @@ def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Rema
 
 
 def stopping(state: State, facts: Facts) -> Decision | Transition:
+    state = _after_last_look(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
         return _gone(state)
@@ -96,6 +100,7 @@ def stopping(state: State, facts: Facts) -> Decision | Transition:
 
 
 def blocked(state: State, facts: Facts) -> Decision | Transition:
+    state = _after_last_look(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
         return _gone(state)
@@ -111,6 +116,15 @@ def blocked(state: State, facts: Facts) -> Decision | Transition:
     if facts.role.lease is not None and not facts.role.is_dropped:  # a holder seems to do its work
         decision = decision.with_errand(Errand.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
+
+
+def _after_last_look(state: State, facts: Facts) -> State:
+    """Note a person's stop that came so shortly before the end of the term that no look had shown it."""
+    members = facts.members
+    if members.duty is not Duty.STOP or members.look is None or not state.progress.marks:
+        return state
+    stopped_s = state.stopped_s or starts.stopped_s(state.progress, members.look)
+    return state._replace(stopped_s=stopped_s, progress=Progress())
 
 
 def _gone(state: State) -> Transition:

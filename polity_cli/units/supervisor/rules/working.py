@@ -11,7 +11,6 @@ from polity_cli.run import reasons
 from polity_cli.units.members import starts
 from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.members.judge import Ending
-from polity_cli.units.members.look import tried_s
 from polity_cli.units.members.starts import Progress, Step
 from polity_cli.units.supervisor.orders import LetGo
 from polity_cli.units.supervisor.record import Mode
@@ -54,7 +53,7 @@ def running(state: State, facts: Facts) -> Decision | Transition:
     step = Step(state.progress)
     if facts.members.look is not None and facts.members.is_current:
         step = starts.next_step(state.progress, facts.members.look, facts.members)
-        state = state._replace(stopped_s=_stopped_s(step.progress, facts))
+        state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.look))
     if transition := _loss_or_end(state, facts) or _failure(state, facts):
         return transition
     if lock.tenure.is_pinned:
@@ -120,13 +119,6 @@ def _failure(state: State, facts: Facts) -> Transition | None:
     if facts.trouble:
         return ending.fail(state, facts, facts.trouble.why)
     return None
-
-
-def _stopped_s(progress: Progress, facts: Facts) -> float:
-    """Return `State.stopped_s`. A stop counts from its beginning, since the term may end before it does."""
-    look = facts.members.look
-    assert look is not None
-    return tried_s(facts.definition, look.states) if starts.is_stopped_by_person(progress, look) else 0.0
 
 
 def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settled: bool) -> Decision:
