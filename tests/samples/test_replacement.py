@@ -24,6 +24,10 @@ while True:
     while data := client.recv(100):
         client.send(data)
 """
+ASK = """from polity_cli.units.supervisor import control
+from polity_cli.units.tie import Tie
+print(control.ask(Tie.of("fenced.service")).mode)
+"""
 SHOP = "[Service]\nExecStart=sh -c 'exec >>/var/data/orders; echo order; exec sleep infinity'\n"
 DISK = "[Mount]\nWhat=tmpfs\nWhere=/var/data\nType=tmpfs\n"
 EARLIER = "/run/shared/earlier"
@@ -135,6 +139,11 @@ def test_a_pin_stays_until_it_is_ended(site, clients):
     assert "is pinned to db1" in answer(db1, "service remove pinned")["error"]
     assert answer(db1, "unpin pinned")["outcome"] == "unpinned"
     assert echoes(clients["pinned"])
+
+
+def test_any_user_gets_the_record(site):
+    as_nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+    assert site["db1"].do(f"{as_nobody} /opt/polity/bin/python -c '{ASK}'").strip() == "running"
 
 
 def test_the_watchdog_stays_armed_and_fed(site):
