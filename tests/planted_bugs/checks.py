@@ -19,6 +19,7 @@ from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
 from tests.simulation.runs import ties
+from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.scripted import Scenario
@@ -182,4 +183,25 @@ class RandomRuns:
         return Finding(f"{self.most:,} schedules")
 
 
-Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns
+@dataclass(frozen=True)
+class RandomTies:
+    """Simulates random schedules of a tie's members, until one breaks this claim.
+
+    The search begins at the seed `first`. That saves time if it is one that has found the bug before.
+    """
+
+    breaks: str
+    first: int = 0
+    most: int = 400
+
+    name: ClassVar = "random ties"
+
+    def run(self, *, with_trace: bool = True) -> Finding:
+        for count, seed in enumerate(range(self.first, self.first + self.most), 1):
+            found = TiedRuns(draw_members(seed), self.breaks).run()
+            if found.violation.startswith(self.breaks):
+                return found._replace(effort=f"{count:,} schedule{'s' if count > 1 else ''}")
+        return Finding(f"{self.most:,} schedules")
+
+
+Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns | RandomTies

@@ -56,6 +56,7 @@ def all_bugs() -> dict[str, Bug]:
         "holder",
         "running_work",
         "ties",
+        "members",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

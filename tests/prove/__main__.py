@@ -42,6 +42,7 @@ from tests.simulation.runs import (
     ties,
 )
 from tests.simulation.runs.beats import DRAWS
+from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.retries import failure_of
 
 
@@ -188,14 +189,15 @@ def beats(count: int, *, jobs: int) -> Iterator[Row]:
 
 
 def tied_work(count: int, *, jobs: int) -> Iterator[Row]:
-    with multiprocessing.get_context("fork").Pool(jobs) as pool:
-        failure = next(filter(None, pool.imap(ties.failure_of, range(count))), "")
-        with_care = partial(ties.failure_of, draw=ties.draw_care)
-        failure = failure or next(filter(None, pool.imap(with_care, range(count))), "")
-    if failure:
-        print(failure)
-    result = "BROKEN" if failure else "kept"
-    yield Row("G1-G7: work that outlives its process", f"{2 * count:,} schedules", result, not failure)
+    draws = {"faults": ties.draw, "pins and replacements": ties.draw_care, "members": draw_members}
+    for name, draw in draws.items():
+        with multiprocessing.get_context("fork").Pool(jobs) as pool:
+            failures = pool.imap(partial(ties.failure_of, draw=draw), range(count))
+            failure = next(filter(None, failures), "")
+        if failure:
+            print(failure)
+        result = "BROKEN" if failure else "kept"
+        yield Row(f"G1-G7, M1-M6: ties, {name}", f"{count:,} schedules", result, not failure)
 
 
 def bugs(*, jobs: int, brief: bool) -> Iterator[Row]:

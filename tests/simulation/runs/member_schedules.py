@@ -12,7 +12,7 @@ from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.tied.deeds import Deed
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import REQUIRED, Habits
-from tests.simulation.runs.ties import HOLDER, Act, Care, Script, play
+from tests.simulation.runs.ties import HARMLESS, HOLDER, Act, Care, Script, play
 
 _GROUPS = (
     ("db.service",),
@@ -30,6 +30,8 @@ _WEIGHTS = {
     **dict.fromkeys((Care.PIN, Care.UNPIN, Deed.CRASH), 3),
     **dict.fromkeys((Deed.START, Deed.STOP, Deed.RESTART, Care.RELOAD), 4),
 }
+_WITHOUT_STOP = [kind for kind in HARMLESS if kind is not Care.REFENCE]
+_AT_THE_UNITS = (*_WITHOUT_STOP, Deed.STOP, Deed.CRASH, Deed.MOUNT, Deed.UMOUNT, Deed.STALL, Kind.RECALL)
 _CHECK = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
 
 
@@ -57,7 +59,8 @@ def draw_members(seed):
 
 def _incidents(rng, script):
     """Each schedule leaves out many kinds of step, so that the others meet more often."""
-    kinds = [kind for kind in _WEIGHTS if _is_possible(kind, script)]
+    theme = rng.choice((_WEIGHTS, _WEIGHTS, _WEIGHTS, _AT_THE_UNITS, _AT_THE_UNITS, _WITHOUT_STOP))
+    kinds = [kind for kind in theme if _is_possible(kind, script)]
     kinds = [kind for kind in kinds if rng.random() < 0.25 + _WEIGHTS[kind] / 8] or kinds
     at_s = rng.choice((0.6, 4.0, 10.0))
     if rng.random() < 0.3:

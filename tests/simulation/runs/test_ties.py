@@ -1,8 +1,9 @@
-"""Work that outlives its process. `tests/planted_bugs/ties.py` has the planted bugs."""
+"""Work that outlives its process. `tests/planted_bugs/` has the planted bugs."""
 
 import pytest
 
 from polity_cli.system.log import logger
+from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
 
@@ -43,6 +44,12 @@ def test_random_adoptions_replacements_and_pins_break_no_promise():
     played = [play(draw_care(seed)) for seed in range(12)]
     assert sum(done.pins for done in played) >= 5
     assert sum(done.replacements for done in played) >= 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(20))
+def test_all_that_people_and_faults_do_to_the_members_breaks_no_promise(seed):
+    play(draw_members(seed))
 
 
 PIN = Incident(4.0, "n0", Care.PIN)
@@ -96,6 +103,7 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):
     lines = []
     monkeypatch.setattr(logger, "debug", lambda text, *values, **_: lines.append(text % values))
+    monkeypatch.setattr(logger, "log", lambda level, *message, **_: logger.debug(*message))
     incidents = (PIN, Incident(7.0, "n0", Care.UNPIN), Incident(12.0, "n2", Kind.RECALL))
     play(Script(incidents, stops_s=(0.1,)))
     steps = [

@@ -69,6 +69,10 @@ class Care(Enum):
     REFENCE = "its supervisor gets a line with this fence"
 
 
+HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND)
+"""A schedule of these alone has no fault."""
+
+
 class Script(NamedTuple):
     """`fences` are those of the first nodes. In its stops, a disk stays busy for `stops_s` in turn."""
 
@@ -145,7 +149,7 @@ class Ties(Simulation):
 
     def on_stop(self, machine):
         self.stops.append(machine.node)
-        has_fault = not all(isinstance(incident.kind, Care) for incident in self.script.incidents)
+        has_fault = not all(incident.kind in HARMLESS for incident in self.script.incidents)
         is_second_copy = machine.node == self._untied and bool(self.starts)
         if not (has_fault or is_second_copy) and len(self.stops) > self._allowed_stops:
             self.accuse(f"G5: the work stops on {machine.node}, although nobody has asked for that")

@@ -6,7 +6,6 @@ from functools import partial
 from math import inf
 
 from polity_cli.errors import Unfit
-from polity_cli.units.definition import is_mount
 from polity_cli.units.supervisor.orders import LetGo, Replace
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import APPENDED
@@ -90,9 +89,7 @@ def _systemctl(machine, verb, unit):
 def _stop(machine, unit):
     running = [service for service in machine.services if service.main_pid and not _is_going(service)]
     _systemctl(machine, "stop", unit)
-    # Without a pin, a mount that goes is a failure, whoever has caused it.
-    stopped = [] if is_mount(unit.name) else list(filter(_is_going, running))
-    machine.judge.on_stop_by_person(stopped)
+    machine.judge.on_stop_by_person(filter(_is_going, running))
 
 
 def _is_going(service):

@@ -212,7 +212,11 @@ class MemberJudge:
         self._stopped.clear()
         if unit not in self._machine.services:
             return
-        self.may_be_stopped = False
+        others = [service for service in self._machine.services if service is not unit]
+        is_only_one = all(service.is_active and not service.job for service in others)
+        # systemd keeps no trace of a start that finds its unit running.
+        if not unit.main_pid or unit.active_state == "deactivating":
+            self.may_be_stopped &= self._machine.has_permit and not is_only_one
         if self._is_pinned and self._is_working and not unit.main_pid:
             self._wanted.add(unit)
 

@@ -1,0 +1,61 @@
+"""A bug for each claim about the members. Random schedules must find them, so none has a scenario."""
+
+from math import inf
+
+from polity_cli.units.members import starts
+from polity_cli.units.members.kinds import service
+from polity_cli.units.members.look import Look
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.rules import ending, obedience
+from polity_cli.units.supervisor.timers import TimerSetter
+from tests.planted_bugs.checks import RandomTies
+from tests.planted_bugs.decisions import alter_facts
+from tests.planted_bugs.registry import bug
+
+
+@bug(RandomTies("M1"))
+def a_service_is_not_bound_to_its_mounts(patch):
+    patch.setattr(service, "_need_of", lambda mount: "")
+
+
+@bug(RandomTies("M2"))
+def only_the_starts_of_polity_get_the_start_period(patch):
+    patch.setattr(Look, "latest_s", lambda *_: 0.0)
+
+
+@bug(RandomTies("M3"))
+def a_unit_with_a_job_counts_as_up(patch):
+    shipped = Look.why_not_up.fget
+
+    def why_not_up(look):
+        return "" if any(state["Job"] for state in look.states.values()) else shipped(look)
+
+    patch.setattr(Look, "why_not_up", property(why_not_up))
+
+
+@bug(RandomTies("M4"))
+def a_blocked_role_makes_its_supervisors_deaf(patch):
+    patch.setattr(obedience, "answered_in_time", lambda decision, facts: decision)
+    for mode in (Mode.BLOCKED, Mode.AWAITING_LOCK):
+        alter_facts(patch, mode, lambda facts: facts._replace(pending=None))
+
+
+@bug(RandomTies("M5"))
+def a_new_program_assumes_that_no_timer_runs(patch):
+    shipped = TimerSetter.__init__
+
+    def assuming(self, *parts):
+        shipped(self, *parts)
+        self._systemd_s = inf
+
+    patch.setattr(TimerSetter, "__init__", assuming)
+
+
+@bug(RandomTies("M6"))
+def a_start_under_a_pin_is_left_to_systemd(patch):
+    patch.setattr(starts, "_complete_start", lambda unit, progress, *_: starts.Step(progress))
+
+
+@bug(RandomTies("M6"))
+def a_stop_needs_a_look_before_the_term_ends(patch):
+    patch.setattr(ending, "_after_last_look", lambda state, facts: state)
