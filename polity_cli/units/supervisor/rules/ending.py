@@ -123,7 +123,7 @@ def _after_last_look(state: State, facts: Facts) -> State:
     members = facts.members
     if members.duty is not Duty.STOP or members.look is None or not state.progress.marks:
         return state
-    stopped_s = state.stopped_s or starts.stopped_s(state.progress, members.look)
+    stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.look))
     return state._replace(stopped_s=stopped_s, progress=Progress())
 
 
