@@ -197,10 +197,10 @@ class RandomTies:
     name: ClassVar = "random ties"
 
     def run(self, *, with_trace: bool = True) -> Finding:
-        for count, seed in enumerate(range(self.first, self.first + self.most), 1):
+        for tried, seed in enumerate(range(self.first, self.first + self.most), 1):
             found = TiedRuns(draw_members(seed), self.breaks).run()
             if found.violation.startswith(self.breaks):
-                return found._replace(effort=f"{count:,} schedule{'s' if count > 1 else ''}")
+                return found._replace(effort=f"{tried:,} schedule{'s' if tried > 1 else ''}")
         return Finding(f"{self.most:,} schedules")
 
 

@@ -42,7 +42,7 @@ def draw_members(seed):
     script = Script(
         incidents=(),
         fences=(rng.choice(fences),) * rng.choice((1, 2, 2)),
-        stops_s=tuple(rng.choices((0.0, 0.0, 2.0, 35.0), k=3)),
+        stops_s=tuple(rng.choices((0.0, 0.0, 0.0, 0.0, 2.0, 35.0), k=3)),
         lease_s=rng.choice((5, 10, 20)),
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
         seed=seed,
@@ -65,21 +65,35 @@ def _incidents(rng, script):
     at_s = rng.choice((0.6, 4.0, 10.0))
     if rng.random() < 0.3:
         yield Incident(at_s, HOLDER, Care.PIN)
-    for kind in rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=rng.randrange(6, 16)):
-        at_s += _pause_s(rng, script)
-        node = rng.choice((HOLDER, HOLDER, HOLDER, "n0", f"n{len(script.fences) - 1}"))
-        if kind in (Kind.ISOLATE_HOLDER, Kind.SCATTER):
-            yield Incident(at_s, "n2", kind)
-            yield Incident(at_s + rng.choice((1.0, 7.0, 22.0)), "all", Kind.CLEAR)
-        else:
-            yield Incident(at_s, node, kind, (rng.choice(_targets(kind, script)),))
+        at_s += _pause_s(rng, Care.PIN, script)
+    for kind in rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=rng.randrange(10, 30)):
+        yield from _step(rng, kind, at_s, script)
+        at_s += _pause_s(rng, kind, script)
 
 
-def _pause_s(rng, script):
-    """Often aim at a window that the previous step has opened: a look, a start, a stop or a replacement."""
-    habits = script.habits
-    window_s = rng.choice((3 * script.systemctl_s, habits.start_s, habits.stop_s, START_S))
-    return rng.choice((window_s * rng.uniform(0.0, 1.2), rng.uniform(1.0, 9.0)))
+def _step(rng, kind, at_s, script):
+    """Yield an incident, and perhaps a later one that undoes it, so that the work is seldom down for long."""
+    nodes = [f"n{number}" for number in range(len(script.fences))]
+    undone_s = at_s + rng.choice((1.0, 7.0, 22.0))
+    if kind in (Kind.ISOLATE_HOLDER, Kind.SCATTER):
+        yield Incident(at_s, "n2", kind)
+        yield Incident(undone_s, "all", Kind.CLEAR)
+        return
+    target = rng.choice(_targets(kind, script))
+    yield Incident(at_s, rng.choice((HOLDER, HOLDER, HOLDER, *nodes)), kind, (target,))
+    if kind is Deed.STOP:
+        yield Incident(undone_s, rng.choice(nodes), Deed.START, script.units[-1:])
+
+
+def _pause_s(rng, kind, script):
+    """Mostly aim at a window that this step opens: a look, a start, a stop or a replacement."""
+    if rng.random() < 0.35:
+        return rng.uniform(1.0, 9.0)
+    if kind in (Care.RELOAD, Care.REFENCE, Deed.APPEND):
+        windows_s = [START_S, START_S]
+    else:
+        windows_s = [script.habits.start_s, script.habits.stop_s]
+    return rng.choice((3 * script.systemctl_s, *windows_s)) * rng.uniform(0.0, 1.2)
 
 
 def _is_possible(kind, script):
