@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from polity_cli.system.systemd import is_down
+from polity_cli.system.systemd import State, is_down
 from polity_cli.units.members.look import Look
 from polity_cli.units.members.states import (
     awaits_restart,
@@ -63,8 +63,7 @@ def judge_down_service(unit: str, look: Look) -> Verdict | None:
         return Verdict(Ending.TAKEN_ALONG, unit)
     if needed:
         return Verdict(Ending.CRASHED, unit, f"{needed} has ended, and {unit} needs it")
-    was_skipped = time_of(state, "Condition") > time_of(state, "InactiveExit")
-    if was_skipped or state["Result"] == "exec-condition":
+    if _was_skipped(state) or state["Result"] == "exec-condition":
         return _failed_start(unit, look)
     if any(look.states[mount]["Job"] for mount in look.definition.mounts_before(unit)):
         return None  # the mount gets the verdict, if its stop succeeds
@@ -82,6 +81,13 @@ def why_follower_ended(name: str, leader: str, look: Look) -> str:
         return f"{name} has failed: {state['Result']}"
     has_exited = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
     return how_it_ended(name, state) if has_exited and look.has_dropped_out(name, leader) else ""
+
+
+def _was_skipped(state: State) -> bool:
+    """Return whether the latest start has come to nothing, unless a stop has cancelled it while it waited."""
+    tried_s = time_of(state, "Condition")
+    was_cancelled = state["ConditionResult"] == "yes" and tried_s < time_of(state, "InactiveEnter")
+    return tried_s > time_of(state, "InactiveExit") and not was_cancelled
 
 
 def _failed_start(unit: str, look: Look, refusal: str = "") -> Verdict:
