@@ -173,7 +173,7 @@ class Ties(Simulation):
     def on_reset(self, machine):
         if self.pinned_to == machine.node:
             self.accuse(f"G6: {machine.node} is reset during a pin")
-        if machine.fence != "watchdog" or not (machine.has_work or machine.has_failed):
+        if machine.fence != "watchdog" or not (machine.seems_to_have_work or machine.has_failed):
             self.accuse(f"G2: {machine.node} is reset without need")
         self.resets.append(machine.node)
         self.environment.tell(machine.node, "its watchdog resets it")

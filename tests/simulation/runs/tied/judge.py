@@ -45,6 +45,8 @@ class MemberJudge:
         self._lasted_s = Counter()
         self._starts = Counter()
         self._mounted = set()
+        self._by_hand_s = -inf
+        self._started_by_person = set()
         self._period_ends_s = -inf
         self._failures = []
         """Each failed check, and whether it fell into a start period."""
@@ -123,12 +125,19 @@ class MemberJudge:
             self._mounted.discard(mount)
             self.strays.discard(mount)
         if self.is_by_hand:
+            self._by_hand_s = self._awake_s
             return
+        is_unseen = self._awake_s <= self._by_hand_s + _LOOK_S
+        if has_started and is_unseen and mount in self._started_by_person:
+            return  # only a look takes the mount's turn away
         for service in self._services_without(mount):
             if has_started:
                 self._accuse("M1", f"{mount.name} is mounted over {service.name}")
             elif has_gone:
                 self._accuse("M1", f"{mount.name} is unmounted below {service.name}")
+
+    def on_start_by_supervisor(self, unit):
+        self._started_by_person.discard(unit)
 
     def _on_service_start(self, service):
         for mount in self._missing_mounts(service):
@@ -209,6 +218,7 @@ class MemberJudge:
             self._stopped = dict.fromkeys(services, self._awake_s) | self._stopped
 
     def on_start_by_person(self, unit):
+        self._started_by_person.add(unit)
         self._stopped.clear()
         if unit not in self._machine.services:
             return

@@ -4,6 +4,7 @@ import os
 import shutil
 from collections import defaultdict
 from functools import partial
+from math import inf
 from pathlib import Path
 from signal import SIGKILL
 
@@ -21,6 +22,8 @@ from tests.simulator.systemd import External, Systemd
 
 _UMOUNT_WAITS_S = 7.0
 """`umount` waits this long for a busy disk. That bridges the pauses of a stop, which then ends on time."""
+_STOP_PAUSE_S = 0.2
+"""Between two looks of a stop."""
 _POLL_S = 0.05
 """How soon a caller of `systemctl` sees that its jobs have ended."""
 
@@ -56,6 +59,7 @@ class Machine:
         self._net = world.environment.net
         self._is_stopping = False
         self._busy_until_s = 0.0
+        self._gone_s = -inf
         self.boot(is_tied=False)
 
     @property
@@ -77,6 +81,12 @@ class Machine:
     @property
     def is_at_work(self):
         return self.has_work and not self._is_stopping
+
+    @property
+    def seems_to_have_work(self):
+        """Whether the work is here, or has gone too recently for a stop to have seen that."""
+        look_s = _STOP_PAUSE_S + 2 * self._world.script.systemctl_s
+        return self.has_work or self._net.now_s < self._gone_s + look_s
 
     # Boots and ties
 
@@ -146,6 +156,8 @@ class Machine:
         self._sleep_until(self._net.now_s + way_s)
         if words[1] == "stop":
             self._note_stop()
+        elif words[1] == "start":
+            self.judge.on_start_by_supervisor(self.systemd.units[words[-1]])
         answer = self.systemd.run(*words)
         self._sleep_until(self._net.now_s + way_s)
         return answer
@@ -191,6 +203,7 @@ class Machine:
         is_here = any(map(is_present, self.members))
         if self.has_work and not is_here:
             self.has_work = False
+            self._gone_s = self._net.now_s
             self._world.environment.tell(self.node, "the work is gone")
         elif is_present(unit) and not self.has_work and unit not in self.judge.strays:
             self.has_work = True
