@@ -3,10 +3,11 @@
 from math import inf
 
 from polity_cli.units.members import starts
+from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.look import Look
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import ending, obedience
+from polity_cli.units.supervisor.rules import obedience
 from polity_cli.units.supervisor.timers import TimerSetter
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
@@ -57,5 +58,5 @@ def a_start_under_a_pin_is_left_to_systemd(patch):
 
 
 @bug(RandomTies("M6"))
-def a_stop_needs_a_look_before_the_term_ends(patch):
-    patch.setattr(ending, "_after_last_look", lambda state, facts: state)
+def a_killed_supervisor_forgets_a_stop(patch):
+    patch.setattr(Group, "note_stop", lambda *_: None)

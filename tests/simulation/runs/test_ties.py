@@ -5,6 +5,8 @@ import pytest
 from polity_cli.system.log import logger
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.units import REQUIRED, Habits
 from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
 
 CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.RECALL)
@@ -50,6 +52,32 @@ def test_random_adoptions_replacements_and_pins_break_no_promise():
 @pytest.mark.parametrize("seed", range(20))
 def test_all_that_people_and_faults_do_to_the_members_breaks_no_promise(seed):
     play(draw_members(seed))
+
+
+def _at(at_s, deed, unit="web.service"):
+    return Incident(at_s, "n0", deed, (unit,))
+
+
+@pytest.mark.parametrize(
+    ("incidents", "stop_s"),
+    [
+        pytest.param([RECALL], 0.001, id="just before a recall"),
+        pytest.param([_at(3.0, Deed.CRASH, REQUIRED)], 0.001, id="after a crash of a required unit"),
+        pytest.param([_at(5.8, Deed.STOP), _at(5.99, Deed.START)], 0.001, id="the second within one look"),
+        pytest.param([_at(5.0, Deed.STOP), _at(5.5, Deed.START)], 2.0, id="of a start that waits"),
+    ],
+)
+def test_the_stop_of_a_person_lasts(incidents, stop_s):
+    script = Script(
+        (*incidents, _at(6.0, Deed.STOP)),
+        fences=("manual",),
+        units=("web.service",),
+        habits=Habits(stop_s=stop_s),
+        restarts=2,
+        systemctl_s=0.1,
+    )
+    done = play(script)
+    assert not [at_s for _, at_s in done.starts if 6.0 < at_s < done.span_s]
 
 
 PIN = Incident(4.0, "n0", Care.PIN)

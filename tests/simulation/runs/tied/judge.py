@@ -46,6 +46,8 @@ class MemberJudge:
         self._starts = Counter()
         self._mounted = set()
         self._by_hand_s = -inf
+        self._kept_running = set()
+        """A person's start has cancelled the stop of these services, but not that of their mount."""
         self._started_by_person = set()
         self._period_ends_s = -inf
         self._failures = []
@@ -133,7 +135,7 @@ class MemberJudge:
         for service in self._services_without(mount):
             if has_started:
                 self._accuse("M1", f"{mount.name} is mounted over {service.name}")
-            elif has_gone:
+            elif has_gone and service not in self._kept_running:
                 self._accuse("M1", f"{mount.name} is unmounted below {service.name}")
 
     def on_start_by_supervisor(self, unit):
@@ -145,6 +147,7 @@ class MemberJudge:
         if health := self._machine.job.health:
             fastest_rate = 1.1
             self._period_ends_s = self._systemd.now() + health.start_period_s / fastest_rate
+        self._kept_running.discard(service)
         self._wanted.discard(service)
         self._follow_pin()
         if service in self._stopped:
@@ -222,6 +225,10 @@ class MemberJudge:
         self._stopped.clear()
         if unit not in self._machine.services:
             return
+        if unit.is_active and unit.job and unit.job.kind == "stop":
+            self._kept_running.add(unit)
+        if self._machine.supervisor.sub_state == "stop-post":
+            return  # the last resort cancels the job, and `systemctl` says so
         others = [service for service in self._machine.services if service is not unit]
         is_only_one = all(service.is_active and not service.job for service in others)
         # systemd keeps no trace of a start that finds its unit running.
