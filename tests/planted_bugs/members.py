@@ -1,14 +1,11 @@
 """A bug for each claim about the members. Random schedules must find them, so none has a scenario."""
 
-from math import inf
-
 from polity_cli.units.members import starts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.look import Look
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import obedience
-from polity_cli.units.supervisor.timers import TimerSetter
+from polity_cli.units.supervisor.rules import deadlines, obedience
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
@@ -19,7 +16,7 @@ def a_service_is_not_bound_to_its_mounts(patch):
     patch.setattr(service, "_need_of", lambda mount: "")
 
 
-@bug(RandomTies("M2"))
+@bug(RandomTies("M2", first=56))
 def only_the_starts_of_polity_get_the_start_period(patch):
     patch.setattr(Look, "latest_s", lambda *_: 0.0)
 
@@ -34,7 +31,7 @@ def a_unit_with_a_job_counts_as_up(patch):
     patch.setattr(Look, "why_not_up", property(why_not_up))
 
 
-@bug(RandomTies("M4"))
+@bug(RandomTies("M4", first=86))
 def a_blocked_role_makes_its_supervisors_deaf(patch):
     patch.setattr(obedience, "answered_in_time", lambda decision, facts: decision)
     for mode in (Mode.BLOCKED, Mode.AWAITING_LOCK):
@@ -42,14 +39,13 @@ def a_blocked_role_makes_its_supervisors_deaf(patch):
 
 
 @bug(RandomTies("M5"))
-def a_new_program_assumes_that_no_timer_runs(patch):
-    shipped = TimerSetter.__init__
+def a_pin_leaves_the_timer_of_systemd_running(patch):
+    shipped = deadlines.under_pin
 
-    def assuming(self, *parts):
-        shipped(self, *parts)
-        self._systemd_s = inf
+    def under_pin(lock, now_s):
+        return shipped(lock, now_s)._replace(systemd_s=lock.deadline_s)
 
-    patch.setattr(TimerSetter, "__init__", assuming)
+    patch.setattr(deadlines, "under_pin", under_pin)
 
 
 @bug(RandomTies("M6"))

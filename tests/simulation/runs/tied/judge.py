@@ -23,8 +23,8 @@ _LOOK_S = 1.0
 """Enough for the few calls of `systemctl` after a signal."""
 _REACTION_S = 5.0
 """Enough for what systemd does not announce, which a supervisor looks for every two seconds."""
-_ORDER_S = 15.0
-"""Three queries that get no answer."""
+_ORDER_S = 17.0
+"""15 s by the slowest clock, and a tick."""
 _PROLONGED_S = 30.0
 """A replacement adds less than this to a simulated lease, apart from the growth of that lease."""
 
