@@ -53,6 +53,6 @@ def a_start_under_a_pin_is_left_to_systemd(patch):
     patch.setattr(starts, "_complete_start", lambda unit, progress, *_: starts.Step(progress))
 
 
-@bug(RandomTies("M6"))
-def a_killed_supervisor_forgets_a_stop(patch):
+@bug(RandomTies("M6", first=34))
+def a_stop_is_not_noted_for_the_next_program(patch):
     patch.setattr(Group, "note_stop", lambda *_: None)
