@@ -119,6 +119,17 @@ def test_the_holder_has_no_clock_and_no_input_or_output():
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 
+def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
+    units = PACKAGE / "units"
+    of_members = [units / "members" / f"{name}.py" for name in ("starts", "judge", "look")]
+    for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_members]:
+        modules = set(imports(ast.parse(path.read_text())))
+        foreign = {name for name in modules if not name.startswith("polity_cli.")}
+        of_system = {name for name in modules if name.startswith(("polity_cli.system", "polity_cli.client"))}
+        assert foreign - PURE <= {"logging", "signal", "types"}, f"{path}: only for constants"
+        assert of_system <= {"polity_cli.system.systemd"}, f"{path}: only to read a unit's properties"
+
+
 def test_modules_import_each_other_in_no_circle():
     graph = TopologicalSorter()
     for path in PACKAGE.rglob("*.py"):

@@ -144,10 +144,10 @@ class Reporter:
         self._unconfirmed_term = term
         self.describe(lost_quorums=(LostQuorum(term, int(time())).text,))
 
-    def excuse_start(self) -> None:
-        """Do not count the coming end as a failed start. The run checks its cause before it stands by."""
+    def judge_start(self, *, is_excused: bool) -> None:
+        """Say whether the coming end counts as a failed start, where the phases do not tell."""
         with self._lock:
-            self._was_steady = True
+            self._was_steady = is_excused
 
     def on_failed_start(self, why: str) -> None:
         """Say why the work has not started. A service then counts as unfit on this node."""

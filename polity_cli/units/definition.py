@@ -1,11 +1,10 @@
-"""What `polity service add` has tied to a role, and the time limits that follow from its fence."""
+"""What `polity service add` has tied to a role."""
 
 from enum import StrEnum
-from math import ceil, inf
+from math import inf
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
-from polity_cli.run.job import CLOCKS_DIFFER, Bounds
 
 SHORTEST_LEASE_S = 3
 """systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
@@ -89,19 +88,3 @@ class Definition(NamedTuple):
     def patience_s(self) -> float:
         """How long a stop may take with a quorum, unless the tie is plain."""
         return inf if self.stop_timeout_s is None else self.stop_timeout_s
-
-
-def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
-    """Return the bounds of a work lock on a node whose watchdog device has this time-out.
-
-    After the grace, a stop gets 0.3 of the role's lease, and KILL comes after two thirds of that. The lock
-    outlasts the reset by one more time-out, because the kernel feeds the device when its owner is killed.
-    """
-    stop_s = max(timeout_s, 0.3 * role.lease_s)
-    lease_s = ceil(CLOCKS_DIFFER * (role.grace_s + stop_s + timeout_s))
-    return role._replace(kill_grace_s=2 * stop_s / 3, added_lease_s=max(0, lease_s - role.lease_s))
-
-
-def fed_for_s(lock: Bounds, timeout_s: int) -> float:
-    """Return how long after a confirmation of the lock the device may be fed."""
-    return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s

@@ -12,7 +12,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import command_line, words_of
-from polity_cli.units.definition import fed_for_s, fenced_bounds
+from polity_cli.units.fences.watchdog import fed_for_s, fenced_bounds
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
 from polity_cli.units.members.mounts import is_of_the_system

@@ -9,15 +9,15 @@ import socket
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from math import ceil
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
-from polity_cli.run.job import Bounds
+from polity_cli.run.job import CLOCKS_DIFFER, Bounds
 from polity_cli.system import files, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
 from polity_cli.units import watchdog_owner
-from polity_cli.units.definition import fed_for_s, fenced_bounds
 from polity_cli.units.fences import watchdog_devices
 from polity_cli.units.fences.interface import Cover, Fencing
 from polity_cli.units.fences.watchdog_devices import Candidate
@@ -117,6 +117,22 @@ class WatchdogFence(Fencing):
     def armed_timeout_s(self) -> int:
         claim = self._watchdog.claim
         return claim.timeout_s if claim else 0
+
+
+def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
+    """Return the bounds of a work lock on a node whose watchdog device has this time-out.
+
+    After the grace, a stop gets 0.3 of the role's lease, and KILL comes after two thirds of that. The lock
+    outlasts the reset by one more time-out, because the kernel feeds the device when its owner is killed.
+    """
+    stop_s = max(timeout_s, 0.3 * role.lease_s)
+    lease_s = ceil(CLOCKS_DIFFER * (role.grace_s + stop_s + timeout_s))
+    return role._replace(kill_grace_s=2 * stop_s / 3, added_lease_s=max(0, lease_s - role.lease_s))
+
+
+def fed_for_s(lock: Bounds, timeout_s: int) -> float:
+    """Return how long after a confirmation of the lock the device may be fed."""
+    return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s
 
 
 def _claim_for(cover: Cover) -> Claim:

@@ -76,8 +76,8 @@ class StatusPublisher:
         stopping = decision.state.stopping
         if facts.role.lease is None:
             return
-        if stopping.is_excused:
-            self.reporter.excuse_start()
+        if stopping.ended.unhealthy:
+            self.reporter.judge_start(is_excused=stopping.is_excused)
         if stopping.ended.has_lost_quorum:  # now, because the silent voters delay the end of the term
             self.reporter.on_lost_quorum(facts.role.lease.tenure.term)
 
