@@ -250,6 +250,18 @@ def a_follower_that_ends_cleanly_has_crashed_unless_it_is_a_task():
 
 
 @trial
+def a_restart_of_a_follower_brings_back_those_that_it_has_taken_along():
+    install("first.service", f"[Unit]\nBindsTo=head.service\nAfter=head.service\n{SLEEPS}")
+    install("second.service", f"[Unit]\nBindsTo=first.service\nAfter=first.service\n{SLEEPS}")
+    tied = Tied({"head.service": f"[Unit]\nWants=first.service second.service\n{SLEEPS}"}, restarts=1)
+    sh("systemctl start second")
+    before = show("second")
+    crash("first")
+    until(lambda: show("second") not in ("", before), "the second follower to start again")
+    assert not tied.verdict.done()
+
+
+@trial
 def a_container_under_a_oneshot_unit_is_up_only_while_it_is_seen():
     observer._LONGEST_PAUSE_S = 0.1
     Path("/usr/local/bin/podman").write_text(ENGINE)

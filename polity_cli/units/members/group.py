@@ -31,6 +31,8 @@ from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.tie import Tie
 
+_REFUSED_S = 1.0
+"""Before a start that systemd has refused is tried again. Each attempt costs three processes."""
 _SILENT_S = 30.0
 """systemd answers nobody while it reloads, which takes a slow machine many seconds."""
 
@@ -241,7 +243,8 @@ class Group:
 
     def _start(self, shift: _Shift, start: Start) -> None:
         logger.debug("%s: asks systemd for a %s", start.unit, start.words[0])
-        shift.refusals.pop(start.unit, None)
+        if shift.refusals.pop(start.unit, None):
+            shift.over.wait(_REFUSED_S)
         try:
             self._members.prepare_start(start.unit)
             with self._starting:

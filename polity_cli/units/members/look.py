@@ -39,6 +39,11 @@ class Look(NamedTuple):
             return False
         return time_of(state, "ActiveExit") > time_of(self.states[leader], "InactiveExit")
 
+    def has_trigger(self, unit: str) -> bool:
+        """Return whether a start of this unit may come from a socket or a timer, and not from a person."""
+        triggers = names_in(self.states[unit]["TriggeredBy"])
+        return any(name not in self.states or not is_down(self.states[name]) for name in triggers)
+
     def services_below(self, mount: str) -> list[str]:
         """Return the services whose files a start of this unit would hide."""
         if not is_down(self.states[mount]):
@@ -80,7 +85,7 @@ class Look(NamedTuple):
         """Return when one of these events has last happened to a unit that should last."""
         names = list(self.definition.units)
         for unit in self.definition.units:
-            names += [name for name in self.followers_of(unit) if not is_task(self.states[name])]
+            names += [name for name in self.followers_of(unit) if not _recurs(self.states[name])]
         states = [self.states[name] for name in names]
         # A start that systemd has skipped is none.
         started = [state for state in states if is_running(state) or state["ConditionResult"] != "no"]
@@ -88,6 +93,11 @@ class Look(NamedTuple):
 
     def _is_at_rest(self, service: str) -> bool:
         return is_down(self.states[service]) or awaits_restart(self.states[service])
+
+
+def _recurs(follower: State) -> bool:
+    """Return whether a follower starts again by itself, which must not keep resetting the health checks."""
+    return is_task(follower) or int(follower["NRestarts"] or 0) > 0
 
 
 class Patrol(NamedTuple):

@@ -27,6 +27,8 @@ from polity_cli.units.members.states import (
 )
 
 _RESTART = ("restart",)
+_INSTANT_S = 5e-7
+"""systemd counts microseconds."""
 _MOST_OWN_RESTARTS = 2
 """How often a follower may use its own Restart= without running steadily in between."""
 _STEADY_S = 60.0
@@ -109,8 +111,8 @@ def _with_turns(step: Step, look: Look, but: Iterable[str] = ()) -> Step:
     return step._replace(wish=step.wish._replace(turns=harmless.difference(but)))
 
 
-def _starting(progress: Progress, start: Start, now_s: float) -> Step:
-    return Step(progress.marked(start.unit, Stage.STARTED, now_s), Wish(Duty.RUN, starts=(start,)))
+def _starting(progress: Progress, start: Start, since_s: float) -> Step:
+    return Step(progress.marked(start.unit, Stage.STARTED, since_s), Wish(Duty.RUN, starts=(start,)))
 
 
 # Without a pin
@@ -212,7 +214,9 @@ def _after(verdict: Verdict, progress: Progress, look: Look, facts: MemberFacts)
     warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
     wish = Wish(Duty.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
-        return Step(progress, wish._replace(starts=(_start_of(unit, look),)), warning=warning)
+        leaders = [leader for leader in progress.marks if is_up(look.states[leader])]
+        missing = [start for leader in leaders for start in _missing_followers(leader, look)]
+        return Step(progress, wish._replace(starts=tuple(missing)), warning=warning)
     stage = Stage.CRASHED if look.has_crashed(unit) else Stage.DUE
     return Step(progress.marked(unit, stage, facts.now_s), wish, warning=warning)
 
@@ -234,7 +238,9 @@ def _start_next(progress: Progress, look: Look, facts: MemberFacts) -> Step:
         elif look.has_crashed(unit) and facts.cleared != unit:
             return Step(progress, Wish(Duty.RUN, remains=unit))
         elif look.has_crashed(unit) or (is_down(state) and not look.services_below(unit)):
-            return _starting(progress, _start_of(unit, look), facts.now_s)
+            # Any start after the one that the look shows will do, since a socket or a person may be quicker.
+            seen_s = max(time_of(state, event) for event in ("Condition", "ActiveEnter", "InactiveEnter"))
+            return _starting(progress, _start_of(unit, look), seen_s + _INSTANT_S)
         break
     return Step(progress)
 
@@ -273,7 +279,7 @@ def _complete_start(unit: str, progress: Progress, look: Look, now_s: float) -> 
         if other["Job"]:
             return Step(progress)
         has_had_its_try = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
-        if has_had_its_try or look.services_below(needed):
+        if has_had_its_try or look.services_below(needed) or look.has_trigger(unit):
             warning = f"{unit} does not start, because {needed} is not up"
             return Step(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
         return _starting(progress, _start_of(needed, look), now_s)

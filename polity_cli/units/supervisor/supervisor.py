@@ -143,7 +143,8 @@ class Supervisor:
             if self._adoption is None:  # no finding stops work that runs
                 node.upkeep.check_fit()
                 node.group.addresses.check_cards()
-            self._fence_timeout_s = node.fence.timeout_s()
+            if self._adoption is None or not self._fence_timeout_s:
+                self._fence_timeout_s = node.fence.timeout_s()
         except (Unfit, OSError) as error:
             return _trouble_of(error)
         if Errand.TAKE_LOCK in self._errands.busy and self._fence_timeout_s != self._custody.timeout_s:

@@ -75,7 +75,8 @@ def adopting(state: State, facts: Facts) -> Decision | Transition:
         return Transition(Mode.WITHDRAWING, state, "gives the adoption up", _on_adoption(facts))
     showing = Showing(f"adopts {facts.definition.text}")
     decision = Decision(state, showing, Timers(), errands=(Errand.CHECK_ADOPTION,))
-    return decision.with_errand(Errand.STAND) if facts.adoption.is_checked else decision
+    is_ready = facts.adoption.is_checked and not facts.trouble
+    return decision.with_errand(Errand.STAND) if is_ready else decision
 
 
 def withdrawing(state: State, facts: Facts) -> Decision | Transition:
