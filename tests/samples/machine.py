@@ -30,6 +30,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 
@@ -274,16 +275,23 @@ class Host:
 
         The exit code is 124 if the script was killed after `timeout_s` seconds.
         """
-        env = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": "/run"}
-        if not self._is_other:
-            env["SYSTEMD_UNIT_PATH"] = _UNIT_PATH
-        folder = "/run/shared" if self._is_other else ROOT
         limited = ["timeout", "-k1", f"{timeout_s}", "/bin/sh", "-c", script]
         return subprocess.run(
-            [*self.command(f"--wdns={folder}"), *limited],
-            env=env,
+            self._in_folder(limited),
+            env=self._env(),
             stdin=subprocess.DEVNULL,
             capture_output=True,
+            text=True,
+        )
+
+    def start(self, words: Sequence[str]) -> subprocess.Popen[str]:
+        """Starts a program as a terminal would. It is the returned process's child, and leads a group."""
+        return subprocess.Popen(
+            self._in_folder(["setsid", "env", "--default-signal", *words]),
+            env=self._env(),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
             text=True,
         )
 
@@ -330,6 +338,16 @@ class Host:
         if self._is_other:
             return self.run("journalctl --no-pager -n 60").stdout
         return self.read("/var/log/units") or self._log.read_text()
+
+    def _env(self) -> dict[str, str]:
+        env = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": "/run"}
+        if not self._is_other:
+            env["SYSTEMD_UNIT_PATH"] = _UNIT_PATH
+        return env
+
+    def _in_folder(self, words: Sequence[str]) -> list[str]:
+        folder = "/run/shared" if self._is_other else ROOT
+        return [*self.command(f"--wdns={folder}"), *words]
 
     def _process_1(self) -> int:
         """The process id of the host's process 1 on this machine."""

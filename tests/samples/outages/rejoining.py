@@ -1,6 +1,6 @@
 """Machines that are shut down, cut off and booted in a random order, while Serf forgets almost at once.
 
-    python -m tests.samples.outages SEED [ROUNDS]    # all sizes and ways of joining, as root
+    python -m tests.samples.outages.rejoining SEED [ROUNDS]    # all sizes and ways of joining, as root
 
 Whenever a majority is up and connected, each of its nodes must decide within `LIMIT_S`.
 """

@@ -1,0 +1,15 @@
+"""A random operator, who types commands and causes outages on hosts with systemd.
+
+| file | job |
+| --- | --- |
+| `view` | what is seen of the hosts, and what `polity status` says |
+| `steps` | actions, steps and their results |
+| `draws` | chooses the next step |
+| `healing` | chooses the steps that bring all work back |
+| `stage` | sets the hosts up, and carries actions out |
+| `observer` | reads processes, mounts, addresses and files from outside |
+| `contracts` | what each action promises, may stop and may change |
+| `judges` | compares all that |
+| `trial` | the order: act, wait, judge |
+| `rejoining` | a trial of its own: outages of the majority, while Serf forgets its members |
+"""

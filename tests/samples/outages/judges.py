@@ -1,0 +1,201 @@
+"""Pure judges of what was seen. Each yields its findings.
+
+O1  No service, mount, address or job is on two nodes at once.
+O2  Work keeps its process, unless an action may stop just that work.
+O3  Exit codes are true. After 0, the promise holds; so it does after the repeat of an interrupted command.
+O4  A command changes only what it names, a refusal changes nothing, and no drop-in is left behind.
+O5  The work comes to rest, and `polity status` then says what the machines do.
+O6  After all faults have ended, the hints bring all work back.
+O7  No command and no unit prints a traceback.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from tests.samples.outages.contracts import is_refusal, keeps_promise, may_change, may_stop
+from tests.samples.outages.steps import TIMEOUT_S, Result
+from tests.samples.outages.view import ELECTED, JOBS, ROLES, View
+
+_EXIT_CODES = (0, 2, 3, 4, 5, 6, 7, 8)
+_OF_A_STOPPED_JOB = (122, 123, 130, 143)
+
+
+def on_two_nodes(first: dict, second: dict) -> Iterator[str]:
+    """A look reads one host after the other, so only what two looks have seen was there at the same time."""
+    nodes = defaultdict(list)
+    for node, running in first.items():
+        for member, _ in running.items() & second[node].items():
+            nodes[member].append(node)
+    for member, having in nodes.items():
+        if len(having) > 1:
+            yield f"O1: {member} is on {' and '.join(having)}"
+
+
+def judge_step(results: list[Result], before: View, after: View) -> Iterator[str]:
+    """`before` and `after` are at rest."""
+    effective = [result for result in results if _may_have_acted(result, before, after)]
+    yield from _lost_work(effective, before, after)
+    yield from _wrong_failures(results, before)
+    yield from _broken_promises(effective, before, after)
+    yield from _unasked_changes(effective, before, after)
+    yield from _wrong_drop_ins(after)
+
+
+def _may_have_acted(result: Result, before: View, after: View) -> bool:
+    """A repeated command may refuse because the first one has done it all."""
+    return not is_refusal(result, before) or (result.is_repeated and keeps_promise(result, before, after))
+
+
+def _lost_work(effective: list[Result], before: View, after: View) -> Iterator[str]:
+    unpinned = _without_pins(
+        before, [result.action.role for result in effective if result.action.verb == "unpin"]
+    )
+    for node, machine in before.machines.items():
+        failing = [role for role in machine.ties if before.may_fail(role) and not machine.runs(role)]
+        for member, _ in machine.running.items() - after.machines[node].running.items():
+            if any(member in machine.members(role) for role in failing):
+                continue
+            if not any(may_stop(result.action, unpinned, node, member) for result in effective):
+                yield f"O2: {member} was stopped on {node}"
+
+
+def _without_pins(view: View, roles: list[str]) -> View:
+    """The view that the second of two commands may meet. The role "" stands for all."""
+    work = view.status["work"]
+    pins = [row for row in work["pinned"] if not {"", row["name"]}.intersection(roles)]
+    return view._replace(status=view.status | {"work": work | {"pinned": pins}})
+
+
+def _wrong_failures(results: list[Result], before: View) -> Iterator[str]:
+    is_calm = before.is_whole and all(it.action.is_polity and it.action.verb != "upgrade" for it in results)
+    for action, exit_code, *_ in results:
+        if not action.is_polity or (action.verb == "job run" and exit_code in _OF_A_STOPPED_JOB):
+            continue
+        if exit_code not in _EXIT_CODES:
+            yield f"O3: exit code {exit_code} of {action}"
+        elif exit_code in (5, 6, 7) and is_calm and action.timeout_s == TIMEOUT_S:
+            yield f"O3: all nodes are well, despite exit code {exit_code} of {action}"
+        elif exit_code == 0 and "--health-cmd=false" in action.words:
+            yield f"O3: a failing check was accepted by {action}"
+
+
+def _broken_promises(effective: list[Result], before: View, after: View) -> Iterator[str]:
+    """Of two actions on the same work, the later one may undo the earlier one."""
+    if before.has_quorum and not after.has_quorum:
+        return  # the status is that of before
+    broken = [it for it in effective if it.exit_code == 0 and not keeps_promise(it, before, after)]
+    for result in broken:
+        if not any(_may_undo(other, result) for other in effective if other not in broken):
+            yield f"O3: exit code 0 is not true of {result.action}"
+
+
+def _may_undo(later: Result, earlier: Result) -> bool:
+    roles = {later.action.role, earlier.action.role}
+    if earlier.action.verb == "pin" and later.action.verb in ("transfer", "recall", "resign", "rebalance"):
+        return False
+    return len(roles) == 1 or "" in roles
+
+
+def _unasked_changes(effective: list[Result], before: View, after: View) -> Iterator[str]:
+    old = _settings(before)
+    new = _settings(after)
+    for kind, name in sorted({key for key, _ in old.items() ^ new.items()}):
+        was_known = before.has_quorum or kind in ("service", "job")
+        was_set = (kind, name) in old
+        if was_known and not any(may_change(it.action, kind, name, was_set=was_set) for it in effective):
+            yield f"O4: {kind} {name} went from {old.get((kind, name))} to {new.get((kind, name))}"
+
+
+def _settings(view: View) -> dict:
+    settings = {("holder", ELECTED): view.holder(ELECTED)}
+    for mark in ("pinned", "paused", "drained"):
+        settings |= {(mark, name): True for name in view.marked(mark)}
+    for node, machine in view.machines.items():
+        settings |= {("service", f"{role} on {node}"): line for role, line in machine.ties.items()}
+        settings |= {("job", f"{role} on {node}"): line for role, line in machine.jobs.items()}
+    return settings
+
+
+def _wrong_drop_ins(view: View) -> Iterator[str]:
+    for node, machine in view.machines.items():
+        units = {unit for line in machine.ties.values() for unit in line.units}
+        if units != machine.guarded:
+            yield f"O4: {node} has tied {sorted(units)}, but drop-ins for {sorted(machine.guarded)}"
+
+
+def unrest(view: View) -> Iterator[str]:
+    """Yields what still moves, or differs from the status. That is a finding only if it lasts."""
+    yield from work_without_quorum(view)
+    if not view.has_quorum:
+        if view.exit_code != 5:
+            yield f"O5: status exits with {view.exit_code} without a quorum"
+        return
+    has_errors = any(problem["level"] == "error" for problem in view.problems)
+    if view.exit_code != (3 if has_errors else 0):
+        yield f"O5: status exits with {view.exit_code}"
+        return
+    reporting = {
+        row["node"] for row in view.status["nodes"] if row["has_report"] and row["status"] == "alive"
+    }
+    if missing := set(view.connected) - reporting:
+        yield f"O5: status has no report of {sorted(missing)}"
+    for role in ROLES:
+        if why := _service_differs(view, role):
+            yield f"O5: status calls {role} {view.row(role).get('state')}, {why}"
+    for role in JOBS:
+        listed = set(view.row(role).get("nodes", ()))
+        if wrong := listed.symmetric_difference(view.having(role)).intersection(view.connected):
+            yield f"O5: status errs in whether {sorted(wrong)} have the job {role}"
+
+
+def work_without_quorum(view: View) -> Iterator[str]:
+    for role in set(ROLES) - set(view.marked("pinned")):
+        for node in view.working(role):
+            if not view.has_quorum or node not in view.connected:
+                yield f"O5: {role} runs on {node} without a quorum or a pin"
+
+
+def _service_differs(view: View, role: str) -> str:
+    row = view.row(role)
+    state = row.get("state")
+    holder = view.holder(role)
+    is_pinned = role in view.marked("pinned")
+    if others := set(view.working(role)).intersection(view.connected) - {holder}:
+        return f"but it is on {sorted(others)}"
+    if strangers := set(view.standbys(role)) - set(view.having(role)):
+        return f"with the standbys {sorted(strangers)}, which do not have it"
+    if state in (None, "paused"):
+        return ""
+    is_up = holder in view.connected and set(row["members"]) <= set(view.machines[holder].running)
+    if state == "running":
+        return "" if is_up else f"but it is not on {holder}"
+    if state == "crashing" and is_up:  # the verdict outlasts the crashes
+        return ""
+    if view.runs(role):
+        return "but it runs"
+    if (is_pinned and row["is_stopped"]) or view.may_fail(role):
+        return ""
+    if view.exit_code == 0 or state == "starting":
+        return "and nothing starts"
+    if view.has_problem(role, "blocked"):
+        return "and blocked, although all nodes are there" if view.is_whole else ""
+    return f"although {view.standbys(role)} stand by" if view.standbys(role) else ""
+
+
+def missing_work(view: View) -> Iterator[str]:
+    """Yields what is still wrong at the end of a healing."""
+    for role in ROLES:
+        if view.having(role) and not view.runs(role):
+            yield f"O6: {role} runs nowhere"
+        elif idle := set(view.having(role)) - {view.holder(role), *view.standbys(role)}:
+            yield f"O6: {sorted(idle)} do not stand by for {role}"
+    for problem in view.problems:
+        if problem["level"] == "error" and problem["kind"] != "crashing":
+            yield f"O6: {problem['text']}; the hint is: {problem['hint']}"
+
+
+def tracebacks(outputs: dict[str, str]) -> Iterator[str]:
+    for source, text in outputs.items():
+        for sign in ("Traceback (most recent call last)", "POLITY_DEBUG"):
+            if (start := text.find(sign)) >= 0:
+                yield f"O7: {source}: {text[max(0, start - 300) : start + 3000]}"

@@ -1,0 +1,95 @@
+"""Looks at the hosts through /proc and control groups. It starts no process, and asks polity nothing."""
+
+import re
+import shlex
+import threading
+from itertools import chain
+from pathlib import Path
+
+from tests.samples.machine import Host, Site
+from tests.samples.outages import judges
+from tests.samples.outages.view import ADDRESSES, JOBS, MOUNT, SERVICES, Line, Machine
+
+_LOOK_S = 0.1
+"""Each service needs three times as long to stop, so a start that does not wait for that is seen."""
+
+
+def read(path) -> str:
+    """The content of a file, or "" if the file or its process is gone."""
+    try:
+        with open(path, errors="replace") as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def running_on(host: Host) -> dict[str, int]:
+    running = {}
+    if not host.is_on:
+        return running
+    for unit in SERVICES:
+        for pid in read(f"{host.cgroup}/system.slice/{unit}/cgroup.procs").split():
+            if read(f"/proc/{pid}/cmdline") == "sleep\0infinity\0":
+                running[unit] = int(pid)
+    for mount in read(f"/proc/{host.pid}/mountinfo").splitlines():
+        if " /var/data " in mount:
+            running[MOUNT] = int(mount.split()[0])
+    routes = read(f"/proc/{host.pid}/net/fib_trie")
+    for address in chain(*ADDRESSES.values()):
+        if f" {address.partition('/')[0]}\n" in routes:
+            running[address] = 0
+    return running
+
+
+def machine_of(host: Host) -> Machine:
+    root = Path(f"/proc/{host.pid}/root")
+    units = root / "etc/systemd/system"
+    supervisors = filter(None, map(_command_of, units.glob("polity-service@*.service")))
+    jobs = {role: _command_of(units / f"polity-job@{role}.service") for role in JOBS}
+    folders = units, root / "usr/local/lib/systemd/system"
+    drop_ins = chain(*(folder.glob("*.d/zz-polity.conf") for folder in folders))
+    return Machine(
+        running=running_on(host),
+        ties={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
+        jobs={role: command for role, command in jobs.items() if command},
+        guarded=frozenset(path.parent.stem for path in drop_ins),
+        broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
+        job_runs=tuple(read(root / "var/job-runs").split()),
+    )
+
+
+def _command_of(unit_file: Path) -> str:
+    found = re.search(r"^ExecStart=(.*)", read(unit_file), re.MULTILINE)
+    return found[1] if found else ""
+
+
+class Lookout:
+    """Watches for work on two nodes, also while a command runs. A context manager."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._findings: set[str] = set()
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._watch)
+
+    def __enter__(self) -> "Lookout":
+        self._thread.start()
+        return self
+
+    def __exit__(self, *error) -> None:
+        self._ended.set()
+        self._thread.join()
+
+    def findings(self) -> list[str]:
+        assert self._thread.is_alive()
+        jobs = read(self._site.shared / "overlaps").split()
+        return [*sorted(self._findings), *(f"O1: the job {role} ran twice at once" for role in jobs)]
+
+    def _watch(self) -> None:
+        while not self._ended.wait(_LOOK_S):
+            first = self._look()
+            if any(judges.on_two_nodes(first, first)):
+                self._findings.update(judges.on_two_nodes(first, self._look()))
+
+    def _look(self) -> dict[str, dict[str, int]]:
+        return {host.name: running_on(host) for host in self._site.hosts}

@@ -1,0 +1,137 @@
+"""Takes steps, waits after each until the work is at rest, and asks the judges."""
+
+import itertools
+import json
+import random
+import time
+from collections.abc import Iterable
+from typing import TextIO
+
+from tests.samples.outages import judges
+from tests.samples.outages.draws import draw_step, first_line, service_add
+from tests.samples.outages.healing import remedies
+from tests.samples.outages.observer import Lookout
+from tests.samples.outages.stage import Stage
+from tests.samples.outages.steps import Result, Step
+from tests.samples.outages.view import NODES, View
+
+_HEAL_EVERY = 50
+_LOG_LINES = 40
+_QUIET_S = 0.4
+"""Longer than the stop of a service."""
+
+
+class Finding(Exception):
+    pass
+
+
+class Trial:
+    """Prints each step, and writes it to `record`. Its methods raise Finding."""
+
+    patience_s = 100
+    """After failed starts, a standby waits for up to a minute."""
+
+    def __init__(self, stage: Stage, lookout: Lookout, record: TextIO | None = None) -> None:
+        self._stage = stage
+        self._lookout = lookout
+        self._record = record
+        self._results: list[Result] = []
+        self._turns = itertools.count()
+        self.steps = 0
+        """How many drawn steps have passed. Those that set up and heal do not count."""
+        self.view = View(stage.machines(), {})
+        self._await_rest()
+
+    def run(self, seed: str, steps: int) -> None:
+        """Each step has chance of its own, so that one different outcome does not change all later draws."""
+        self._add_services(random.Random(seed))
+        for number in range(1, steps + 1):
+            self.take(draw_step(random.Random(f"{seed} {number}"), self.view), str(number))
+            self.steps = number
+            if number % _HEAL_EVERY == 0 or number == steps:
+                self.heal()
+
+    def replay(self, steps: Iterable[Step]) -> None:
+        for number, step in enumerate(steps, 1):
+            self.take(step, str(number))
+            self.steps = number
+        self.heal()
+
+    def take(self, step: Step, label: str = "") -> None:
+        print(f"{time.strftime('%T')} {label:>5} {step}".replace("\n", "; "), end="", flush=True)
+        if self._record:
+            print(json.dumps(step), file=self._record, flush=True)
+        before = self.view
+        results = self._stage.take(step)
+        self._results += results
+        print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
+        _check(judges.tracebacks({str(result.action): result.output for result in results}))
+        self._await_rest()
+        _check(judges.tracebacks(self._stage.logs()))
+        _check(judges.judge_step(results, before, self.view))
+
+    def heal(self) -> None:
+        """Tries each remedy once."""
+        tried = set()
+        end_s = time.monotonic() + self.patience_s
+        while True:
+            if action := next((action for action in remedies(self.view) if action not in tried), None):
+                tried.add(action)
+                self.take(Step((action,)), "heal")
+                end_s = time.monotonic() + self.patience_s
+            elif any(judges.missing_work(self.view)) and time.monotonic() < end_s:
+                time.sleep(2)
+                self._await_rest()
+            else:
+                break
+        _check(judges.missing_work(self.view))
+
+    def evidence(self) -> str:
+        parts = [f"== {it.action} -> {it.exit_code}\n{it.output}" for it in self._results[-4:]]
+        parts.append(f"== status\n{json.dumps(self.view.status.get('work'))}")
+        for node, log in self._stage.logs().items():
+            parts += [f"== {node}: {self.view.machines[node]}", *log.splitlines()[-_LOG_LINES:]]
+        return "\n".join(parts)
+
+    def _add_services(self, rng: random.Random) -> None:
+        for role in ("web", "db", "vip"):
+            line = first_line(rng, role)
+            for node in rng.sample(NODES, 2):
+                self.take(Step((service_add(self.view, node, role, line),)), "setup")
+
+    def _await_rest(self) -> None:
+        """A status costs much processor time, so it is asked for seldom while the machines stay the same."""
+        end_s = time.monotonic() + self.patience_s
+        for attempt in itertools.count():
+            is_last = time.monotonic() > end_s
+            machines = self._stage.machines()
+            self._look()
+            _check(self._lookout.findings())
+            findings = list(judges.unrest(self.view))
+            if machines != self.view.machines:
+                findings.append("O5: the machines keep changing")
+            if is_last or not findings:
+                break
+            self._await_change(min(_QUIET_S * 2**attempt, 3))
+        _check(findings)
+
+    def _await_change(self, limit_s: float) -> None:
+        end_s = time.monotonic() + limit_s
+        while time.monotonic() < end_s and self._stage.machines() == self.view.machines:
+            time.sleep(_QUIET_S)
+
+    def _look(self) -> None:
+        """Asks the connected nodes in turn."""
+        nodes = self.view._replace(machines=self._stage.machines()).connected
+        node = nodes[next(self._turns) % len(nodes)]
+        done = self._stage.site[node].run("polity status --json")
+        _check(judges.tracebacks({f"status on {node}": done.stdout + done.stderr}))
+        status = json.loads(done.stdout or "{}")
+        self.view = View(
+            self._stage.machines(), status if status.get("work") else self.view.status, done.returncode
+        )
+
+
+def _check(findings: Iterable[str]) -> None:
+    if text := "\n".join(findings):
+        raise Finding(text)

@@ -1,0 +1,150 @@
+"""The work of the trial, and what is known of it at one moment."""
+
+from typing import NamedTuple
+
+NODES = ("db1", "db2", "db3")
+MOUNT = "var-data.mount"
+SERVICES = ("web.service", "cache.service", "db.service")
+UNITS = {
+    "web": [("web.service",), ("web.service", "cache.service"), ("cache.service", "web.service")],
+    "cache": [("cache.service",)],
+    "db": [(MOUNT, "db.service")],
+    "vip": [()],
+}
+"""The units that a line may name, by role."""
+ADDRESSES = {
+    "web": ("10.0.0.101/24", "10.0.0.102/24"),
+    "cache": ("10.0.0.103/24", "10.0.0.104/24"),
+    "db": ("10.0.0.105/24", "10.0.0.106/24"),
+    "vip": ("10.0.0.107/24", "10.0.0.108/24"),
+}
+ROLES = tuple(UNITS)
+JOBS = ("report", "dump")
+"""`dump` runs with `db`."""
+ELECTED = "boss"
+_OPTIONS = ("--ip", "--fence", "--lease", "--restarts", "--prefer", "--health-cmd")
+
+
+class Line(NamedTuple):
+    """The units of `polity service add`, and those of its options that are drawn, as --NAME=VALUE."""
+
+    units: tuple[str, ...] = ()
+    options: frozenset[str] = frozenset()
+
+    @staticmethod
+    def of(words) -> "Line":
+        """Reads the words of `add`, or those of a supervisor."""
+        options = (word.removesuffix(".0") for word in words if word.partition("=")[0] in _OPTIONS)
+        return Line(tuple(words[words.index("--") + 1 :]), frozenset(options))
+
+    def values(self, name: str) -> list[str]:
+        return sorted(option.partition("=")[2] for option in self.options if option.startswith(f"{name}="))
+
+    def having(self, name: str, *values) -> "Line":
+        others = {option for option in self.options if not option.startswith(f"{name}=")}
+        return self._replace(options=frozenset(others | {f"{name}={value}" for value in values}))
+
+    @property
+    def members(self) -> set[str]:
+        return {*self.units, *self.values("--ip")}
+
+
+class Machine(NamedTuple):
+    """One host, seen from outside. A host that is off has the files that it had last."""
+
+    running: dict[str, int]
+    """The members that are there, each with its process id or mount id. An address has 0."""
+    ties: dict[str, Line]
+    jobs: dict[str, str]
+    """The command of each job's unit."""
+    guarded: frozenset[str] = frozenset()
+    """The units that have a drop-in of polity."""
+    broken: frozenset[str] = frozenset()
+    """The services that fail to start."""
+    job_runs: tuple[str, ...] = ()
+    """The role of each run that has finished."""
+    is_on: bool = True
+    is_cut: bool = False
+
+    def members(self, role: str) -> set[str]:
+        return self.ties.get(role, Line()).members
+
+    def work(self, role: str) -> set[str]:
+        return self.members(role) & set(self.running)
+
+    def runs(self, role: str) -> bool:
+        return role in self.ties and self.work(role) == self.members(role)
+
+    @property
+    def tied(self) -> set[str]:
+        return {member for line in self.ties.values() for member in line.members}
+
+    @property
+    def loose(self) -> set[str]:
+        """What runs without polity."""
+        return set(self.running) - self.tied
+
+
+class View(NamedTuple):
+    """`status` is the latest JSON of `polity status` that had a quorum, and `exit_code` the latest code."""
+
+    machines: dict[str, Machine]
+    status: dict
+    exit_code: int = 0
+
+    @property
+    def on(self) -> list[str]:
+        return [node for node, machine in self.machines.items() if machine.is_on]
+
+    @property
+    def connected(self) -> list[str]:
+        return [node for node in self.on if not self.machines[node].is_cut]
+
+    @property
+    def is_whole(self) -> bool:
+        return len(self.connected) == len(self.machines)
+
+    @property
+    def voters(self) -> set[str]:
+        return {voter["node"] for voter in self.status["electorate"]["voters"] if voter["enrolled"]}
+
+    @property
+    def has_quorum(self) -> bool:
+        return len(self.voters.intersection(self.connected)) > len(self.voters) / 2
+
+    @property
+    def problems(self) -> list[dict]:
+        return self.status["work"]["problems"]
+
+    def has_problem(self, role: str, kind: str) -> bool:
+        return any((problem["role"], problem["kind"]) == (role, kind) for problem in self.problems)
+
+    def marked(self, mark: str) -> list[str]:
+        """The names that are "pinned", "paused" or "drained"."""
+        return sorted(row["name"] for row in self.status["work"][mark])
+
+    def row(self, role: str) -> dict:
+        work = self.status["work"]
+        rows = [*work["services"], *work["jobs"], *work["held"]]
+        return next((row for row in rows if row["role"] == role), {})
+
+    def holder(self, role: str) -> str | None:
+        return next(iter(self.row(role).get("holders", ())), None)
+
+    def standbys(self, role: str) -> list[str]:
+        return sorted(set(self.row(role).get("standbys") or ()).intersection(self.connected))
+
+    def having(self, role: str) -> list[str]:
+        """The nodes on which this service or job is added."""
+        return [node for node, machine in self.machines.items() if role in {*machine.ties, *machine.jobs}]
+
+    def working(self, role: str) -> list[str]:
+        """The nodes on which any member runs."""
+        return [node for node, machine in self.machines.items() if machine.work(role)]
+
+    def runs(self, role: str) -> bool:
+        return any(self.machines[node].runs(role) for node in self.connected)
+
+    def may_fail(self, role: str) -> bool:
+        """Whether the service cannot start on one of its nodes."""
+        return any(machine.broken & machine.members(role) for machine in self.machines.values())
