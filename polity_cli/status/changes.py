@@ -3,7 +3,8 @@
 This node's ledger has every tenure that its voter accepted, and reading the ledger costs the other voters
 nothing. They are asked only if this voter has missed a role's latest tenure, or lacks that tenure's reason:
 a voter that catches up after a boot or a join logs the tenure without a reason, and with the time of that
-moment. Each update asks about a few roles, and leaves the rest to later updates.
+moment. For a job they are also asked if this voter has missed anything since the last success. Each update
+asks about a few roles, and leaves the rest to later updates.
 """
 
 import re
@@ -17,8 +18,9 @@ from typing import NamedTuple
 from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
-from polity_cli.consensus.history import HistoryEntry, merged
-from polity_cli.consensus.tenure import PAUSED, Tenure
+from polity_cli.consensus.history import HistoryEntry, merged, missing
+from polity_cli.consensus.slot import is_after, order_of
+from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
 from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
@@ -75,6 +77,8 @@ class RecentChanges:
         self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
         self._to_ask: dict[str, Tenure] = {}
+        self._asked_terms: dict[str, int] = {}
+        """The term up to which a quorum has told the log of each role."""
         self._unexplained: dict[str, int] = {}
         """The roles whose latest change lacks only its reason, each with the time of that change."""
         self._latest: dict[str, HolderChange] = {}
@@ -145,13 +149,19 @@ class RecentChanges:
         known = _up_to(tenure, _own_log(session, role, tenure))
         had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
-            self._store_slots(role, [*slot_runs([], tenure), *self._earlier_runs(role, tenure)])
+            self._store_slots(role, slot_runs([], tenure))
             if not self._is_once or self._verdict_needs_log(role, tenure):
                 self._to_ask[role] = tenure
-        elif tenure.slot and not had_slot and _is_end_in_doubt(self._slots[role]):
+        elif tenure.slot and self._needs_other_logs(role, known, had_slot=had_slot):
             self._to_ask[role] = tenure
         elif not known[0].reason:
             self._doubt(role, tenure, known[0].at)
+
+    def _needs_other_logs(self, role: str, own_log: Sequence[HistoryEntry], *, had_slot: bool) -> bool:
+        """Whether the other voters may know something that changes the verdict on a job."""
+        if not had_slot and _is_end_in_doubt(self._slots[role]):
+            return True
+        return _may_lack_runs(own_log, self._asked_terms.get(role, 1))
 
     def _verdict_needs_log(self, role: str, tenure: Tenure) -> bool:
         is_unfinished_job = bool(tenure.slot) and tenure.exit_code != 0
@@ -198,6 +208,7 @@ class RecentChanges:
         log = session.tenures(
             role, current=tenure, limit=_TENURES, earliest=self._clocks_agree, deadline=Deadline(ANSWER_S)
         )
+        self._asked_terms[role] = tenure.term
         if not self._store(role, tenure, log):
             self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
             return
@@ -241,21 +252,22 @@ class RecentChanges:
         return True
 
     def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
-        """Store the latest runs of a role. An earlier log may have known better how a command ended."""
+        """Store the latest runs of a role. An earlier log may have had more runs, or known their ends."""
         earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
         if not runs:
             return
+        older = {slot: run for slot, run in earlier.items() if is_after(runs[0].recorded, slot)}
+        by_slot = older | {run.recorded: run for run in reversed(runs)}
+        runs = [by_slot[slot] for slot in sorted(by_slot, key=order_of, reverse=True)]
         last_success = next((index for index, run in enumerate(runs) if _is_success(run)), len(runs))
         latest = runs[: max(SLOTS_OF_ROLE, last_success + 1)]
         known = (earlier.get(run.recorded, run) if run.is_in_doubt else run for run in latest)
         self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
 
-    def _earlier_runs(self, role: str, tenure: Tenure) -> list[SlotRun]:
-        return [run for run in self.runs(role) if run.recorded != tenure.slot and run.ended_at is not None]
-
     def _forget(self, role: str) -> None:
         for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._logs, self._slots):
             known.pop(role, None)
+        self._asked_terms.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
 
 
@@ -278,6 +290,18 @@ def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     if has_few_slots or _only_fails(slot_runs(log)):
         return merged([own_voter.history(session, role, _ALL_ROWS)], tenure)
     return log
+
+
+def _may_lack_runs(log: Sequence[HistoryEntry], known_term: int) -> bool:
+    """Whether one voter's log may lack a run or its end, since both the last success and `known_term`."""
+    successes = [run.term for run in slot_runs(log) if run.term and _is_success(run)]
+    first_term = max([known_term, *successes])
+    recent = [entry for entry in log if entry.term >= first_term]
+    if not recent or recent[-1].term > first_term or missing(recent):
+        return True
+    # A run uses its slot a moment after its election, so a voter may have seen the election alone.
+    lacks_slot = any(entry.claim.startswith(LEASED) and not entry.slot for entry in recent[1:])
+    return lacks_slot or any(run.is_in_doubt for run in slot_runs(recent))
 
 
 def _is_end_in_doubt(runs: Sequence[SlotRun]) -> bool:

@@ -203,3 +203,36 @@ def test_a_slot_stays_known_behind_many_tenures_without_a_slot(cluster, away):
         asked = update(cluster, found)
         assert fates(found) == [("1", "ended with 0 after 5 s")]
     assert asked == []
+
+
+@pytest.mark.parametrize("is_once", [True, False])
+@pytest.mark.parametrize("codes", [(0, 1, 1), (1, 1, 0)])
+@pytest.mark.parametrize("missed_steps", [1, 2, 3, 6])
+@pytest.mark.parametrize("first_missed", range(9))
+def test_a_node_that_was_off_knows_each_run_since_the_last_success(
+    cluster, first_missed, missed_steps, codes, is_once
+):
+    n2 = cluster.session("n2")
+
+    def steps():
+        for slot, code in enumerate([*codes, None]):
+            won = n2.elect("job", slot=str(slot), spares_slot=True, leased=True, reason="due").tenure
+            n2.renew("job", won.term, 600, deadline=Deadline(5))
+            yield
+            n2.use_slot("job", won, str(slot))
+            yield
+            if code is not None:
+                n2.recall("job", exit_code=code, reason=f"the command ended with {code}")
+                yield
+
+    found = RecentChanges(is_once=is_once)
+    job = steps()
+    for number in range(11):
+        is_off = first_missed <= number < first_missed + missed_steps
+        with cluster.without(*(["n1"] if is_off else [])):
+            next(job)
+        if not (is_off or is_once):
+            update(cluster, found)
+    update(cluster, found)
+    expected = [None, 1, 1, 0] if codes[-1] else [None, 0]
+    assert [run.exit_code for run in found.runs("job")][: len(expected)] == expected
