@@ -12,6 +12,7 @@ from polity_cli.client.records import JOIN_HINT
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.setup import first_run
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, read_keys
@@ -67,8 +68,10 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         if expect is None and is_first_run and not _has_plan(machine):
             expect = _DEFAULT_VOTERS
         if expect == 1:
-            _check_sole_voter(machine, node, is_first_run=is_first_run)
+            _check_sole_voter(machine, node, is_first_run=is_first_run or first_run.is_unfinished(machine))
         changes = plan_changes(machine, node, keys, expect=expect or 0)
+        if expect == 1 and is_first_run and not options.dry_run:
+            first_run.note_begin(machine)
         answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
         return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
 

@@ -1,5 +1,6 @@
 """What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
 
+from contextlib import nullcontext
 from datetime import UTC, datetime
 
 from polity_cli.cli import redirection
@@ -33,7 +34,13 @@ def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answ
     tied = {tie.definition().role for tie in Tie.all()}
     admission.check_node(job, invocation.settings, tied, _warn)
     others = _ask_cluster(invocation, job, tied)
+    with nullcontext() if dry_run else install.changing(JobUnits.of(job.role)):
+        return _add(invocation, job, others, dry_run=dry_run)
 
+
+def _add(
+    invocation: Invocation, job: Definition, others: dict[str, WorkReport] | None, *, dry_run: bool
+) -> Answer:
     now = datetime.now(UTC)
     units = JobUnits.of(job.role)
     old = units.definition()

@@ -18,7 +18,7 @@ from polity_cli.errors import Unfit
 from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
-from polity_cli.setup import clone, services
+from polity_cli.setup import clone, first_run, services
 from polity_cli.setup.addresses import Address
 from polity_cli.setup.files import Changes
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
@@ -146,6 +146,7 @@ def set_up(
         standing, warnings = start_node(machine, node, changes, steps, seed, ready)
     finally:
         status.clear()
+    first_run.note_end(machine)
     text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
     note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, standing)])
     outcome = "waiting" if standing.found is None else "ready"

@@ -1,15 +1,18 @@
 """Writes and removes the units of a job. A command that was cut short can be repeated."""
 
+import fcntl
 import os
 import shutil
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 
 from polity_cli.errors import Unfit
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.unit_files import JobUnits, path_of
-from polity_cli.system import needrestart, systemd
+from polity_cli.system import files, needrestart, systemd
 from polity_cli.system.unit_files import DROP_IN, Changes, apply, read
+
+_LOCK_FOLDER = "/run/polity-job-locks"
 
 
 def check_root() -> None:
@@ -18,6 +21,25 @@ def check_root() -> None:
         raise Unfit("systemd does not run this machine's services", hint="use `polity run --slot` with cron")
     if os.geteuid():
         raise Unfit("only root can change or start a job", hint="run it with sudo")
+
+
+@contextmanager
+def changing(units: JobUnits) -> Iterator[None]:
+    """Wait for any other command that changes this job here, and keep the next one waiting. Raises Unfit."""
+    check_root()
+    try:
+        files.make_private_folder(_LOCK_FOLDER)
+        fd = os.open(f"{_LOCK_FOLDER}/{units.name}", os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise Unfit(
+            f"cannot write in {_LOCK_FOLDER}: {error.strerror}",
+            hint="correct that, and run this command again",
+        ) from None
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(fd)
 
 
 def with_default_environment(job: Definition) -> Definition:
@@ -43,6 +65,7 @@ def add(units: JobUnits, changes: Changes) -> bool:
     A run that is under way goes on.
     """
     needrestart.exempt_units()
+    end_removal(units)
     states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
     if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
@@ -91,5 +114,14 @@ def remove(units: JobUnits, changes: Changes) -> None:
     with suppress(Unfit):  # systemd has already unloaded the units that have not failed
         systemd.systemctl("reset-failed", "--", *names)
     shutil.rmtree(units.output_folder, ignore_errors=True)
+    if units.definition() is not None:
+        with suppress(Unfit):  # a full disk must not prevent the removal
+            apply(Changes({units.removal_note: read(path_of(units.service))}, []))
     apply(changes)
     systemd.systemctl("daemon-reload")
+
+
+def end_removal(units: JobUnits) -> None:
+    """Delete the note that `remove` has left. Raises Unfit."""
+    if os.path.exists(units.removal_note):
+        apply(Changes({}, [units.removal_note]))

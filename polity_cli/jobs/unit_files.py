@@ -74,6 +74,11 @@ class JobUnits(NamedTuple):
     def output_folder(self) -> str:
         return f"{OUTPUT_FOLDER}/{self.name}"
 
+    @property
+    def removal_note(self) -> str:
+        """A copy of the service, which systemd ignores. It stays until a removal has dealt with the role."""
+        return path_of(f"{self.service}.removing")
+
     def is_enabled(self) -> bool:
         return os.path.exists(path_of(f"timers.target.wants/{self.timer}"))
 
@@ -85,8 +90,11 @@ class JobUnits(NamedTuple):
 
     def definition(self) -> Definition | None:
         """Read the job from its service. Returns None if that is missing, or not as polity wrote it."""
-        found = re.search(r"\nExecStart=(.*)", read(path_of(self.service)))
-        return Definition.of(words_of(found[1])) if found else None
+        return _definition_in(path_of(self.service))
+
+    def removed_definition(self) -> Definition | None:
+        """Read the job whose removal was cut short, if any."""
+        return _definition_in(self.removal_note)
 
     def files(self, job: Definition, polity: Sequence[str]) -> dict[str, str]:
         """Return the text of each unit by its path. `polity` starts this program. Raises BadInput."""
@@ -160,3 +168,8 @@ RuntimeDirectory=polity-job/{self.name}
 
 def path_of(name: str) -> str:
     return f"{systemd.FOLDER}/{name}"
+
+
+def _definition_in(path: str) -> Definition | None:
+    found = re.search(r"\nExecStart=(.*)", read(path))
+    return Definition.of(words_of(found[1])) if found else None

@@ -1,0 +1,38 @@
+"""Remembers that `polity init --expect 1` has begun on a new machine, so that it can be repeated.
+
+Its files alone would look like those of a node that has lost its ledger, which must found no second polity.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+from time import time
+
+from polity_cli.setup.machine import LocalMachine
+
+_VALID_S = 3600
+"""Far less than the day after which Serf forgets a failed node."""
+
+
+def note_begin(machine: LocalMachine) -> None:
+    with suppress(OSError):  # the set-up's own files then report the cause
+        _note(machine).touch()
+
+
+def note_end(machine: LocalMachine) -> None:
+    with suppress(OSError):
+        _note(machine).unlink()
+
+
+def is_unfinished(machine: LocalMachine) -> bool:
+    """Return whether a recent first run was cut short, and Serf has met no other node since."""
+    if machine.serf is not None and machine.serf.others:
+        return False
+    try:
+        return 0 <= time() - _note(machine).stat().st_mtime < _VALID_S
+    except OSError:
+        return False
+
+
+def _note(machine: LocalMachine) -> Path:
+    """Serf reads only the files that end with .json."""
+    return Path(f"{machine.node_file}.founding")
