@@ -63,7 +63,8 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
     """
     with open_invocation("voters remove", options) as invocation:
         status = _ask_voters(invocation)
-        wish = voters.wish_to_remove(nodes, status)
+        members = [member.name for member in invocation.session.members()]
+        wish = voters.wish_to_remove(nodes, status, members)
         return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 

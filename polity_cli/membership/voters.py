@@ -208,12 +208,16 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wis
     return Wish(enrol=tuple(enrol))
 
 
-def wish_to_remove(nodes: Collection[str], found: VoterList) -> Wish:
-    """The wish to remove these nodes from the electorate. Raises BadInput for a node that is not enrolled."""
+def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> Wish:
+    """The wish to remove these nodes from the electorate.
+
+    Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
+    may have removed a member already.
+    """
     enrolled = sorted(e.node for e in found.electorate.voters)
     names = frozenset(known_as(node, enrolled) for node in nodes)
     for name in names:
-        if name not in enrolled:
+        if name not in enrolled and known_as(name, members) not in members:
             raise BadInput(f"{name} is not enrolled", hint=f"the voters are {', '.join(enrolled)}")
     return Wish(strike=names)
 
@@ -221,13 +225,17 @@ def wish_to_remove(nodes: Collection[str], found: VoterList) -> Wish:
 def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> Wish:
     """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
     old = known_as(old, [e.node for e in found.electorate.voters])
-    new = known_as(new, [node.name for node in session.members()])
-    if new != old and any(e.node == new for e in found.electorate.goal.voters):
+    members = [node.name for node in session.members()]
+    new = known_as(new, members)
+    if new != old and {old, new} <= {e.node for e in found.electorate.goal.voters}:
         raise BadInput(
             f"{new} is a voter already, so it cannot replace {old}",
             hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
-    return wish_to_add(session, [new], found)._replace(strike=wish_to_remove([old], found).strike - {new})
+    wish = wish_to_add(session, [new], found)
+    may_be_repeated = any(e.node == new for e in found.electorate.goal.voters)
+    removal = wish_to_remove([old], found, members if may_be_repeated else ())
+    return wish._replace(strike=removal.strike - {new})
 
 
 def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> Wish:

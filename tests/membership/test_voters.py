@@ -139,3 +139,15 @@ def test_a_node_leaves_a_change_to_the_one_that_began_it(
     assert {ledger.me().epoch for ledger in cluster.ledgers()} == {joint.epoch + 1}
     assert waits[0] < 5 < 15 < waits[1]
     assert len(waits) == 2
+
+
+def test_a_change_that_has_taken_effect_can_be_repeated(simulated) -> None:
+    it = simulated(3, 4).session("n1")
+    for _ in range(2):
+        found = voters.voter_list(it, deadline=Deadline(5))
+        wish = voters.wish_to_replace(it, "n3", "n4", found)
+        changed = voters.carry_out(it, wish, found, deadline=Deadline(30))
+        assert {e.node for e in changed.electorate.voters} == {"n1", "n2", "n4"}
+    assert voters.plan(voters.wish_to_remove(["n3"], found, ["n3"]), found).is_empty
+    with pytest.raises(BadInput, match="n9 is not enrolled"):
+        voters.wish_to_replace(it, "n9", "n4", found)
