@@ -29,6 +29,7 @@ from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
 from polity_cli.consensus.tenure import Tenure, check_role
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
@@ -338,19 +339,41 @@ class Polity:
         timeout_s: float = DEFAULT_TIMEOUT_S,
         wait: bool = False,
         reason: str = "",
+        force: bool | None = None,
     ) -> Election:
         """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
 
         Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, Drained if
         `to` is drained, Pinned if the role is pinned, and BadInput if Serf does not show `to` alive.
+
+        If the work would run nowhere, because `to` does not stand by for it, `force=False` raises BadInput
+        as `polity transfer` does, and `force=True` transfers the role. The default refuses for a service of
+        `polity service add`. Any other role moves with a warning in the log, as its program may start later.
         """
+
+        def check_standby(session: Session, name: str, deadline: Deadline) -> None:
+            try:
+                warning = self._backend.check_target(session, name, to, holder, term, deadline)
+            except BadInput:
+                if force is False or not session.tenure_of(lock_of(name), deadline=deadline).is_unused:
+                    raise
+                warning = f"{to} is no fit standby for {name}, so its work may stop; force=False refuses that"
+            if warning:
+                self.log.warning("%s", warning)
+
+        def move(session: Session, name: str, *, deadline: Deadline, retry: bool) -> Outcome:
+            if not force:
+                check_standby(session, name, deadline)
+            return session.transfer(
+                name, to, holder=holder, term=term, reason=reason, deadline=deadline, retry=retry
+            )
 
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
             check_unreserved(name)
             node = known_as(to, [it.name for it in session.members()])
             if session.status_of([node]):
                 check_undrained(session, name, node, deadline, retry=wait)
-            operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
+            operation = partial(move, session)
             return unless_pinned(session, operation, to=node)(name, deadline=deadline, retry=wait)
 
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
@@ -360,7 +383,8 @@ class Polity:
     ) -> Election:
         """Remove a vacant `role` from the lists. If the name is used again, its terms continue to rise.
 
-        Raises GuardFailed if a node holds the role, and RoleUnfilled if there is no such role.
+        Raises GuardFailed if a node holds the role, Pinned if it is pinned, and RoleUnfilled if there is no
+        such role.
         """
         forget = partial(self._backend.forget, retry=wait, reason=reason)
         return self._start(Purpose.FORGET, forget, role, timeout_s)

@@ -9,20 +9,22 @@ from polity_cli.cli.invocation import open_invocation
 from polity_cli.cli.options import Command, Options, with_options
 from polity_cli.cli.terminal import printable
 from polity_cli.client.reports import alive_nodes, clear_role
+from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput, NoQuorum, Unfit
+from polity_cli.transport.endpoint import tag_name
 
 
 @click.command(
     cls=Command,
     short_help="Count a node as fit again after a failed start of ROLE.",
     exits=(2, 7, 8, 130),
-    meanings={8: "no agent has answered"},
+    meanings={8: "an agent has not answered"},
     example="polity clear web --node db2",
 )
 @click.argument("role")
-@click.option("--node", metavar="NODE", help="Clear only this node [all nodes].")
+@click.option("--node", metavar="NODE", help="Clear only this node [all living nodes].")
 @with_options
 def clear(role: str, node: str | None, options: Options) -> int:
     """Have nodes forget a failed start of ROLE, after you have corrected its cause.
@@ -60,4 +62,16 @@ def clear(role: str, node: str | None, options: Options) -> int:
         if silent:
             lines.append(f"no answer from {', '.join(silent)}")
         data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
-        return invocation.report(Answer(data, "\n".join(map(printable, lines))))
+        return invocation.report(Answer(data, "\n".join(map(printable, lines)), _unreached(session, silent)))
+
+
+def _unreached(session: Session, silent: list[str]) -> Unfit | None:
+    """Return the error for those of the `silent` nodes that have an agent. The others remember nothing."""
+    tag = tag_name(session.namespace)
+    nodes = [node for node, contact in session.contacts().items() if node in silent and tag in contact.tags]
+    if not nodes:
+        return None
+    return Unfit(
+        f"the agent has not answered on {', '.join(sorted(nodes))}, so a failure may remain there",
+        hint="see `polity doctor` there, and then run this command again",
+    )

@@ -11,6 +11,7 @@ from polity_cli.cli.results import holder_and_term
 from polity_cli.client import uses
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.tenure import check_role
+from polity_cli.maintenance.pin_checks import unless_pinned
 
 
 @click.command(
@@ -26,13 +27,14 @@ def forget(role: str, reason: str, options: Options) -> int:
     """Remove a vacant ROLE from the lists: a retired service or job, or a mistyped name.
 
     `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots
-    and log continue. Exits with 3 if a node holds ROLE, and with 4 if there is no such role.
+    and log continue. Exits with 3 if ROLE is held or pinned, and with 4 if there is no such role.
 
     Forgetting frees no space, because the voters must remember the last term of ROLE.
     """
     check_role(role)
     with open_invocation("forget", options) as invocation:
         session = invocation.connect()
-        decision = decide(invocation, Purpose.FORGET, role, partial(uses.forget, session, reason=reason))
+        operation = partial(uses.forget, session, reason=reason)
+        decision = decide(invocation, Purpose.FORGET, role, unless_pinned(session, operation))
         text = f"{role} is forgotten" if decision.error is None else ""
         return invocation.report(decision.answer(holder_and_term(decision.outcome.tenure), text))

@@ -1,8 +1,5 @@
 """`polity transfer ROLE --to NODE`."""
 
-from contextlib import suppress
-from functools import partial
-
 import click
 
 from polity_cli.cli.decision import decide
@@ -10,9 +7,8 @@ from polity_cli.cli.invocation import Invocation, open_invocation
 from polity_cli.cli.options import Command, Options, holder_option, reason_option, term_option, with_options
 from polity_cli.cli.results import holder_and_term
 from polity_cli.client.drains import check_unreserved
-from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.errors import NoQuorum
 from polity_cli.maintenance.patience import TIMEOUT_S, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import check_service, check_target, wait_until_up
@@ -67,11 +63,15 @@ def transfer(
         warning = ""
         if until_up:
             check_service(session, role, invocation.deadline)
-        if not force:
-            with suppress(NoQuorum):  # the transfer retries, or reports that
-                deadline = invocation.deadline.within(invocation.deadline.left_s() / 2)
-                warning = check_target(session, role, to, holder, term, deadline)
-        operation = partial(session.transfer, to=to, holder=holder, term=term, reason=reason)
+
+        def operation(seat: str, *, deadline: Deadline, retry: bool) -> Outcome:
+            nonlocal warning
+            if not force:
+                warning = check_target(session, seat, to, holder, term, deadline)
+            return session.transfer(
+                seat, to, holder=holder, term=term, reason=reason, deadline=deadline, retry=retry
+            )
+
         decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))
         tenure = decision.outcome.tenure
         previous = decision.outcome.previous_holder

@@ -43,6 +43,7 @@ PHRASES = {
     "running the same command again settles it": "the same call settles it",
     "run the command as the owner of the folder": "run the program as the owner of the folder",
     "wait longer with --timeout": "give a longer timeout_s",
+    "the role anyway with --force": "the role anyway with force=True",
     "--force stops ": "force=True stops ",
     "--force moves ": "force=True moves ",
     "--force pauses ": "force=True pauses ",

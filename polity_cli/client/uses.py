@@ -52,12 +52,13 @@ def needs_runs(session: Session, role: str, deadline: Deadline) -> bool:
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
     """`Session.forget`, which also retires the role's record, so that its name is free for another use."""
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
-    if outcome.verdict is Verdict.FORGOTTEN:
+    was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
+    if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
         with suppress(PolityError):  # a record of a forgotten role counts for nothing
             role = session.name_of(role, deadline=deadline)
             if _may_have_record(session, role, deadline) and (records := _in_force(session, role, deadline)):
-                _toggle(session, records, deadline)
                 clear_role(session, role)
+                _toggle(session, records, deadline)
     return outcome
 
 

@@ -3,6 +3,7 @@
 import logging
 import threading
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import NamedTuple
 
 from polity_cli.client import uses
@@ -16,6 +17,8 @@ from polity_cli.library.hold import Hold
 from polity_cli.library.voting import start_voting
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.pause import Pause, resume
+from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.transfer import check_target
 from polity_cli.run.job import Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
@@ -71,7 +74,13 @@ class Backend:
         return start_voting(self.client, events, closed, log)
 
     def forget(self, session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
-        return uses.forget(session, role, deadline=deadline, retry=retry, reason=reason)
+        forget = partial(uses.forget, session, reason=reason)
+        return unless_pinned(session, forget)(role, deadline=deadline, retry=retry)
+
+    def check_target(
+        self, session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
+    ) -> str:
+        return check_target(session, role, to, holder, term, deadline)
 
     def drain(self, node: str | None, reason: str, *, force: bool) -> Drain:
         return Drain(node, reason, force=force)

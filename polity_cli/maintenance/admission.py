@@ -6,11 +6,12 @@ once it has its mark, and *steps back* if it finds one: it removes the mark, and
 
 from collections.abc import Mapping
 
+from polity_cli.client.drains import is_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.maintenance.objections import NOT_DRAINED, Objections
+from polity_cli.maintenance.objections import Objections
 from polity_cli.maintenance.patience import Obstacle, decided, soon
 from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.rollback import remove_mark
@@ -23,6 +24,7 @@ class Admission:
         self.reason = reason
         self.own_term = 0
         """The term of the mark, unless somebody has drained the node again."""
+        self.is_withdrawn = False
         self._node = node
         self._mark = mark_of(node)
         self._objections = objections
@@ -41,8 +43,8 @@ class Admission:
         """Take the mark in a term of this drain, so that no other drain of the node takes the mark back."""
         tenures = session.holders(deadline=soon())
         earlier = drained_in(tenures).get(self._node)
+        check_no_pin_on(session, self._node, tenures, soon())
         if earlier is None:
-            check_no_pin_on(session, self._node, tenures, NOT_DRAINED, soon())
             if not self._force and (obstacle := self._objections.to_marking(session, tenures)):
                 return obstacle
         elif earlier.term == self._won_term:
@@ -51,6 +53,12 @@ class Admission:
             log = session.tenures(self._mark, current=earlier, limit=1, deadline=soon())
             self.reason = log[0].reason if log else ""
         return self._elect(session)
+
+    def withdraw(self, session: Session) -> None:
+        """Remove the mark for a pin, unless another drain has made it or taken it over."""
+        if self._won_term:
+            remove_mark(session, self._node, "a service was pinned at the same time", self._won_term)
+        self.is_withdrawn = not is_drained(session, self._node, soon())
 
     def _elect(self, session: Session) -> Obstacle | None:
         outcome = session.elect(self._mark, as_node=self._node, reason=self.reason, deadline=soon())

@@ -14,12 +14,13 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, Pinned
 from polity_cli.maintenance.admission import Admission
-from polity_cli.maintenance.evacuation import Evacuation, Orders
+from polity_cli.maintenance.evacuation import Evacuation, Orders, check_none_elected
 from polity_cli.maintenance.moved_services import MovedServices
-from polity_cli.maintenance.objections import NOT_DRAINED, Objections, check_dispensable
+from polity_cli.maintenance.objections import MUST_STAY_UP, NOT_DRAINED, Objections, check_dispensable
 from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import Lapses
@@ -49,8 +50,24 @@ class Drain:
         patience.until(self._find_node)
         objections = self._new_objections()
         admission = Admission(self.node, self._reason, objections, force=self._force)
-        patience.until(admission.take_mark)
+        try:
+            if not self._force:
+                patience.until(self._check_movable)
+            patience.until(admission.take_mark)
+            self._evacuate(patience, admission, objections)
+        except Pinned as refusal:
+            patience.until(admission.withdraw)
+            state = NOT_DRAINED if admission.is_withdrawn else MUST_STAY_UP
+            raise Pinned(f"{self.node} {state}: {refusal}", hint=refusal.hint) from None
 
+    def _check_movable(self, session: Session) -> None:
+        """Refuse before the first change if the node holds a role that would stay."""
+        tenures = session.holders(deadline=soon())
+        check_no_pin_on(session, self.node, tenures, soon())
+        if self.node not in drained_in(tenures):
+            check_none_elected(session, self.node, tenures, self.kept)
+
+    def _evacuate(self, patience: Patience, admission: Admission, objections: Objections) -> None:
         services = self._new_services()
         if admission.is_repeated and not self._force:
             patience.until(services.adopt_earlier_moves)

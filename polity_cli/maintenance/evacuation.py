@@ -20,7 +20,7 @@ from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import Arrival
 from polity_cli.maintenance.departures import Departure, Departures
 from polity_cli.maintenance.moved_services import MovedServices
-from polity_cli.maintenance.objections import MUST_STAY_UP, Objections
+from polity_cli.maintenance.objections import NOT_DRAINED, Objections
 from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
 from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.standbys import Standbys
@@ -29,6 +29,8 @@ from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
+
+_MOVE_ELECTED = "give each role to another node with `polity transfer`, or empty them with --force"
 
 
 class Orders(NamedTuple):
@@ -84,7 +86,7 @@ class Evacuation:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
         if self._node not in drained_in(tenures):
             raise StillWorking(f"{self._node} was undrained meanwhile", hint="`polity status` shows its work")
-        check_no_pin_on(session, self._node, tenures, MUST_STAY_UP, soon())
+        check_no_pin_on(session, self._node, tenures, soon())
         held = {
             role: tenure
             for role, tenure in roles_in(tenures).items()
@@ -122,11 +124,8 @@ class Evacuation:
         elected = []
         for role, tenure in held.items():
             base, _ = split_seat(role)
-            use = uses.get(role) or uses.get(base)
-            kind = use.kind if use else None
-            if not (
-                self._orders.force or kind is Kind.SERVICE or is_held_by_run(session, role, tenure, soon())
-            ):
+            kind = _kind_of(role, uses)
+            if not (self._orders.force or _is_of_run(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
                     waits.append(f"{role} still runs")
                 else:
@@ -156,8 +155,7 @@ class Evacuation:
         if obstacle or self._services.failure:
             return obstacle
         raise StillWorking(
-            f"{self._node} is drained, but holds {', '.join(elected)} without a run",
-            hint="give each role to another node with `polity transfer`, or empty them with --force",
+            f"{self._node} is drained, but holds {', '.join(elected)} without a run", hint=_MOVE_ELECTED
         )
 
     def _move(
@@ -195,6 +193,34 @@ class Evacuation:
             return "is changing hands"
         self.moved.append(role)
         return ""
+
+
+def check_none_elected(
+    session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
+) -> None:
+    """Raise StillWorking if a node without a mark holds roles that no drain would move."""
+    uses = uses_in(tenures)
+    elected = []
+    for role, tenure in roles_in(tenures).items():
+        if tenure.holder != node or (role, tenure.term) == kept:
+            continue
+        if not (
+            _is_of_run(session, role, tenure, _kind_of(role, uses)) or _has_command(session, role, tenure)
+        ):
+            elected.append(role)
+    if elected:
+        raise StillWorking(
+            f"{node} {NOT_DRAINED}: it holds {', '.join(elected)} without a run", hint=_MOVE_ELECTED
+        )
+
+
+def _kind_of(seat: str, uses: Mapping[str, RoleUse]) -> Kind | None:
+    use = uses.get(seat) or uses.get(split_seat(seat)[0])
+    return use.kind if use else None
+
+
+def _is_of_run(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
+    return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, soon())
 
 
 def _has_command(session: Session, role: str, tenure: Tenure) -> bool:

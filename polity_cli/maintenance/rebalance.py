@@ -6,15 +6,17 @@ tenure that needs a lease. So if the target dies just then, another standby take
 
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.errors import NoQuorum, SerfError
+from polity_cli.errors import NoQuorum, Pinned, SerfError
 from polity_cli.maintenance import balance
 from polity_cli.maintenance.balance import Move
 from polity_cli.maintenance.layout import Layout
 from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.standbys import Standbys, ask_to_renew
 from polity_cli.maintenance.transfer import wait_until_up
 
@@ -124,9 +126,14 @@ class Rebalance:
             return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_LONGER)
         term = layout.tenures[seat].term
         self._transfer = _Transfer(_seat_move(layout, move), term)
-        outcome = session.transfer(
-            seat, move.target, term=term, anew=True, leased=True, reason=_REASON, deadline=soon()
+        transfer = partial(
+            session.transfer, to=move.target, term=term, anew=True, leased=True, reason=_REASON
         )
+        try:
+            outcome = unless_pinned(session, transfer)(seat, deadline=soon(), retry=False)
+        except Pinned:
+            self._transfer = None
+            return Obstacle(f"{seat} has just been pinned", hint=_WAIT_LONGER)
         decided(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
             self._transfer = None

@@ -4,7 +4,6 @@ from contextlib import suppress
 
 from polity_cli.client import uses
 from polity_cli.client.drains import check_undrained
-from polity_cli.client.explain import shell_word
 from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
@@ -12,7 +11,7 @@ from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
-from polity_cli.errors import BadInput, StillWorking
+from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.maintenance.arrival import Arrival, Return
 from polity_cli.maintenance.patience import Obstacle, Patience
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
@@ -23,19 +22,41 @@ from polity_cli.transport.port import ANSWER_S
 
 def check_service(session: Session, role: str, deadline: Deadline) -> None:
     """Raise BadInput unless the role is a service, or a seat of one."""
-    name = session.name_of(role, deadline=deadline)
-    use = uses.read(session, name, deadline) or uses.read(session, split_seat(name)[0], deadline)
-    if use is None or use.kind is not Kind.SERVICE:
+    if not _is_service(session, session.name_of(role, deadline=deadline), deadline):
         raise BadInput(
             f"{role} is not a service, so --until-up has nothing to wait for; nothing was transferred",
             hint="leave out --until-up; `polity status` lists the services",
         )
 
 
+def _is_service(session: Session, seat: str, deadline: Deadline) -> bool:
+    use = uses.read(session, seat, deadline) or uses.read(session, split_seat(seat)[0], deadline)
+    return use is not None and use.kind is Kind.SERVICE
+
+
+def _needs_standby(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a run holds the seat, or it is a service that is paused or on its way to a run."""
+    if tenure.is_leased:
+        return True
+    try:
+        return not tenure.is_vacant and _is_service(session, seat, deadline)
+    except NoQuorum:  # voters of early versions list no uses
+        return False
+
+
+def no_standby(role: str, to: str) -> BadInput:
+    """Return the refusal of a target on which nothing waits for the role."""
+    return BadInput(
+        f"no run stands by for {role} on {to}, so after a transfer its work would run nowhere",
+        hint="choose a standby that `polity status` shows, or transfer the role anyway with --force",
+    )
+
+
 def check_target(
     session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
 ) -> str:
     """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
+    deadline = deadline.within(deadline.left_s() / 2)  # the rest is for the transfer
     name = session.name_of(role, deadline=deadline)
     tenure = session.tenure_of(name, deadline=deadline)
     statuses = {node.name: node.status for node in session.members()}
@@ -46,7 +67,7 @@ def check_target(
     check_undrained(session, role, to, deadline)
     if term not in (None, tenure.term) or (holder and known_as(holder, statuses) != tenure.holder):
         return ""
-    if not tenure.is_leased or to == tenure.holder:
+    if to == tenure.holder or not _needs_standby(session, name, tenure, deadline):
         return ""
     return _check_standby(session, role, name, tenure, to, deadline)
 
@@ -60,23 +81,18 @@ def _check_standby(
     """
     base, _ = split_seat(name)
     presence = standby_on(session, name, tenure, to, deadline)
-    start = f"start `polity run --wait {shell_word(role)}` on {to}"
     fix = f"fix that on {to}, or choose a standby that `polity status` shows"
     if presence is WaiterPresence.ABSENT:
         if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
             raise BadInput(f"{to} is not fit for {role}, so nothing was transferred: {why}", hint=fix)
-        raise BadInput(
-            f"no run stands by for {role} on {to}, so a transfer would stop the command on {tenure.holder} "
-            "and start none",
-            hint=f"{start} first, or transfer the role anyway with --force",
-        )
+        raise no_standby(role, to)
     for report in read_reports(session, [to], roles={name, base}, deadline=deadline).values():
         if report.disk_fault:
             raise BadInput(f"{to} cannot write, so nothing was transferred: {report.disk_fault}", hint=fix)
         if why := why_not_take_over(report, {name, base}):
             return f"{role} may not start on {to}, because {why}"
     if presence is WaiterPresence.UNKNOWN:
-        return f"no run is known to stand by for {role} on {to}; if the command does not start, {start}"
+        return f"no run is known to stand by for {role} on {to}; `polity status` shows whether it starts"
     return ""
 
 

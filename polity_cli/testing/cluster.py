@@ -45,7 +45,7 @@ class Cluster(ABC):
             while True:
                 try:
                     try:
-                        return polity.run_transfer(role, node).result()
+                        return polity.run_transfer(role, node, force=True).result()
                     except RoleUnfilled:
                         return polity.run_election(role).result()
                 except LostElection:  # a waiter was quicker

@@ -10,8 +10,10 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.uses import Kind
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
+from polity_cli.maintenance.transfer import no_standby
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.status.judge import judge
@@ -76,6 +78,19 @@ class FakeBackend(Backend):
         if outcome.tenure is not None and outcome.tenure.is_forgotten:
             self._blocks.uses.pop(role, None)
         return outcome
+
+    def check_target(
+        self, session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
+    ) -> str:
+        tenure = session.tenure_of(role)
+        would_move = to != tenure.holder and holder in (None, tenure.holder) and term in (None, tenure.term)
+        base, _ = split_seat(role)
+        use = self._blocks.uses.get(base)
+        is_service = not tenure.is_vacant and use is not None and use.kind is Kind.SERVICE
+        waiters = [*self._blocks.waiters(role), *self._blocks.waiters(base)]
+        if would_move and (tenure.is_leased or is_service) and to not in waiters:
+            raise no_standby(role, to)
+        return ""
 
     def drain(self, node: str | None, reason: str, *, force: bool) -> FakeDrain:
         return FakeDrain(self._blocks, node, reason, force=force)

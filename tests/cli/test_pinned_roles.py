@@ -30,6 +30,7 @@ def test_each_command_names_the_pin_and_changes_nothing(cluster, tmp_path):
             "transfer db#2 --to n2 --force",
             "recall db#2",
             "resign db#2",
+            "forget db#2",
         ):
             code, answer = told(n1, *line.split())
             assert code == 3, line

@@ -9,11 +9,13 @@ from itertools import takewhile
 import pytest
 
 from polity_cli import Drained, Polity, RoleLost, StillWorking
+from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.devcluster import wait_for
 from tests.cluster.maintenance import PATIENCE_S, Workload, await_message, configured, line_of, told
 from tests.cluster.runs import end, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import BEFORE_BEATS, exported, use
+from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
 
@@ -144,6 +146,11 @@ def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
     assert told(n1, "elect", "primary")[0] == 0
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity:
         polity.run_election("release", slot="7").result()
+    code, answer = told(n1, "drain", "--timeout", "60")
+    assert (code, answer["error"]) == (3, "n1 is not drained: it holds primary, release without a run")
+    assert not told(n1, "undrain")[1]["was_drained"]
+    with session_on(n1) as session:
+        session.elect(mark_of("n1"))  # as if the roles had come during a drain
     code, answer = told(n1, "drain", "--timeout", "60")
     assert (code, answer["error"]) == (3, "n1 is drained, but holds primary, release without a run")
     assert told(n1, "recall", "release")[0] == 0

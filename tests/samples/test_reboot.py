@@ -197,7 +197,7 @@ def test_a_drain_of_somebody_else_stays_and_a_failed_drain_is_undone(site: Site,
     assert "somebody else has drained" in host.run("polity-reboot go").stderr
 
     holder.do(f"polity elect reboot; polity undrain {host.name}")
-    host.do("polity elect fixed")  # a drain marks the node, and then fails at such a role
+    host.do("polity elect fixed")  # a drain refuses such a role
     holder.do("polity resign reboot")
     wait_until_halted(site, host)
     assert "holds fixed without a run" in host.log()

@@ -132,6 +132,19 @@ def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
     polity.hold("p").acquire().release()
 
 
+def test_a_transfer_to_a_node_that_does_not_stand_by(nodes, caplog):
+    n1 = nodes.connect()
+    held = n1.hold("lonely").acquire()
+    with pytest.raises(lib.BadInput, match="no run stands by for lonely on n2") as caught:
+        n1.run_transfer("lonely", "n2", force=False).result()
+    assert "force=True" in caught.value.hint
+    assert n1.tenure("lonely").term == held.term
+    assert n1.run_transfer("lonely", "n2").result().holder == "n2"
+    assert "n2 is no fit standby for lonely" in caplog.text
+    held.release()
+    nodes.revoke("lonely")
+
+
 def test_a_drain_moves_a_block_to_its_waiter(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
     held = n1.hold("q").acquire()

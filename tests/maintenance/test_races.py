@@ -1,0 +1,102 @@
+"""Commands that another command overtakes, or that follow a killed one. n1 has the service db."""
+
+from functools import partial
+
+import pytest
+
+from polity_cli.client import uses
+from polity_cli.client.drains import is_drained
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import PAUSED
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
+from polity_cli.maintenance import patience
+from polity_cli.maintenance.drain import Drain
+from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.transfer import check_target
+from polity_cli.run import pins, transfer_target
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+
+LOCK = lock_of("db")
+
+
+@pytest.fixture
+def cluster(simulated):
+    made = simulated(3)
+    made.keep_time_of(patience, transfer_target)
+    n1 = made.session("n1")
+    uses.record(n1, "db", RoleUse(Kind.SERVICE, 1), n1.elect("db", leased=True).tenure, soon())
+    with n1.changing_work_locks():
+        n1.elect(LOCK, leased=True)
+    return made
+
+
+def pin(cluster):
+    n3 = cluster.session("n3")
+    pins.pin(n3, LOCK, n3.tenure_of(LOCK), "", soon())
+
+
+def drain(cluster, *, force=False):
+    Drain("n1", "", force=force).run(Patience(cluster.client("n2").session, Deadline(60), Stop(), print))
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_drain_that_loses_against_a_pin_removes_its_mark(cluster, force):
+    cluster.before("elect", pin, cluster)
+    with pytest.raises(Pinned, match="n1 is not drained: db is pinned"):
+        drain(cluster, force=force)
+    assert not is_drained(cluster.session("n2"), "n1", soon())
+
+
+def test_a_refused_drain_leaves_an_earlier_mark_as_it_is(cluster):
+    n1 = cluster.session("n1")
+    n1.elect(mark_of("n1"))
+    pin(cluster)
+    before = n1.holders()
+    with pytest.raises(Pinned, match="n1 is drained, but must stay up"):
+        drain(cluster)
+    assert n1.holders() == before
+
+
+def transfer_beside_a_pin(cluster):
+    n2 = cluster.session("n2")
+    cluster.before("transfer", pin, cluster)
+    return unless_pinned(n2, partial(n2.transfer, to="n2"), to="n2")("db", deadline=soon(), retry=False)
+
+
+def test_a_transfer_is_refused_if_the_holder_obeys_a_late_pin(cluster):
+    cluster.at(cluster.now_s + 3, cluster.session("n1").transfer, "db", "n1")
+    with pytest.raises(Pinned):
+        transfer_beside_a_pin(cluster)
+
+
+def test_a_transfer_holds_if_the_pin_is_too_late_for_the_holder(cluster):
+    n1 = cluster.session("n1")
+    cluster.at(cluster.now_s + 3, n1.recall, LOCK)
+    with n1.changing_work_locks():
+        assert transfer_beside_a_pin(cluster).verdict is Verdict.TRANSFERRED
+
+
+def test_a_transfer_beside_a_pin_is_unknown_while_the_holder_is_silent(cluster):
+    with pytest.raises(OutcomeUnknown):
+        transfer_beside_a_pin(cluster)
+
+
+@pytest.mark.parametrize("holder", [PAUSED, "n2"])
+def test_a_service_that_is_paused_or_moving_needs_a_standby_too(cluster, holder):
+    n1 = cluster.session("n1")
+    n1.transfer("db", holder, anew=True)
+    with pytest.raises(BadInput, match="no run stands by for db on n3"):
+        check_target(n1, "db", "n3", None, None, soon())
+
+
+def test_a_repeated_forget_frees_the_name(cluster):
+    n1 = cluster.session("n1")
+    n1.recall("db")
+    n1.forget("db")
+    uses.forget(n1, "db", deadline=soon(), retry=False, reason="")
+    assert uses.read(n1, "db", soon()) is None
