@@ -482,7 +482,7 @@ class Polity:
         self._backend.pause(role, reason, force=force).run(self._patience(timeout_s))
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """End the pause of `role`. Returns whether it was paused."""
+        """End the pause of `role`. Returns whether it was paused. Raises Pinned if it was pinned since."""
         with self._session() as session:
             return self._backend.resume(session, role, reason, Deadline(timeout_s))
 

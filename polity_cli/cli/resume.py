@@ -13,8 +13,12 @@ from polity_cli.maintenance import pause
 @click.command(
     cls=Command,
     short_help="Let a paused service or job run again.",
-    exits=(2, 4, 5, 6, 7, 8, 130),
-    meanings={4: "no node has ever held ROLE", 6: "unknown: run it again"},
+    exits=(2, 3, 4, 5, 6, 7, 8, 130),
+    meanings={
+        3: "no: ROLE was pinned during its pause",
+        4: "no node has ever held ROLE",
+        6: "unknown: run it again",
+    },
     example="polity resume backup",
 )
 @click.argument("role")

@@ -26,6 +26,8 @@ from polity_cli.maintenance.pin import Unpinning
 def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     """Undo `polity pin`. Members that run are left alone, and stopped members start on the same node.
 
+    A role that was pinned during a pause returns to that pause, so all its members stop.
+
     Exits with 0 once checks, lease and fence are in force again. After any other result, do not rely on the
     pin any more.
     """
@@ -33,7 +35,10 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     work = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
         work.run(invocation.patience())
-        lines = [f"{seat} is no longer pinned to {node}" for seat, node in work.nodes.items()]
+        lines = [
+            f"{seat} is no longer pinned to {node}" + (", and is paused again" if seat in work.paused else "")
+            for seat, node in work.nodes.items()
+        ]
         outcome = "unpinned" if lines else "not_pinned"
         data = {"outcome": outcome, "pins": pins_data(work.nodes), "seconds": invocation.seconds()}
         return invocation.report(Answer(data, "\n".join(lines) or "nothing was pinned"))

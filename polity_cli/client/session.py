@@ -36,7 +36,7 @@ from polity_cli.consensus.tenure import (
     exited_claim,
     forgetting_claim,
     leased_claim,
-    pinned_claim,
+    marked_claim,
     usable_reason,
 )
 from polity_cli.consensus.work_locks import check_no_lock
@@ -218,6 +218,7 @@ class Session:
         leased: bool = False,
         reason: str = "",
         as_node: str = "",
+        mark: bytes = b"",
     ) -> Outcome:
         """Stand for `role` with this node as the candidate, or with `as_node`.
 
@@ -226,7 +227,8 @@ class Session:
 
         With a `slot`, the role is won only if that slot is later than every slot used so far. HELD says
         nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
-        the caller calls `use_slot`. A run may take a `leased` tenure over once its lease is over.
+        the caller calls `use_slot`. A run may take a `leased` tenure over once its lease is over. The claim
+        begins with `mark`, as for a pin.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -234,7 +236,7 @@ class Session:
             Purpose.ELECT,
             role,
             as_node or self.node,
-            self._claim(leased),
+            marked_claim(self._claim(leased), mark),
             retry=retry,
             slot=slot,
             spares_slot=spares_slot,
@@ -301,7 +303,7 @@ class Session:
         anew: bool = False,
         if_slot: str | None = None,
         leased: bool = False,
-        pinned: bool = False,
+        mark: bytes = b"",
         reason: str = "",
     ) -> Outcome:
         """Transfer `role` to the node `to`. If `holder` or `term` is given, the current tenure must match.
@@ -309,7 +311,7 @@ class Session:
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
         role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is a further
-        guard: the newest slot that was used. For `leased` see `elect`, and for `pinned` `run/pins.py`.
+        guard: the newest slot that was used. For `leased` and `mark` see `elect`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
         alive = sorted(node.name for node in self.members() if node.status == MemberStatus.ALIVE)
@@ -322,7 +324,7 @@ class Session:
             Purpose.TRANSFER,
             role,
             self.node,
-            pinned_claim(self.voters.rng.id()) if pinned else self._claim(leased),
+            marked_claim(self._claim(leased), mark),
             holder=holder,
             term=term,
             if_slot=if_slot,

@@ -81,6 +81,12 @@ class Tenure(NamedTuple):
         return self.holder is not None and self.claim.startswith(PINNED)
 
     @property
+    def ends_pin(self) -> bool:
+        """True for the tenure of a work lock that an unpin has begun."""
+        is_after_pin = self.claim_before == self.claim and self.after[ID_BYTES:].startswith(PINNED)
+        return self.holder is not None and is_after_pin and not self.is_pinned
+
+    @property
     def exit_code(self) -> int | None:
         """For a vacancy: the code with which the last command ended by itself. Unlike a reason in the log,
         it outlasts the voters that saw it. Only jobs and services of this version leave a code.
@@ -150,9 +156,9 @@ def leased_claim(claim: bytes) -> bytes:
     return LEASED + claim[len(LEASED) :]
 
 
-def pinned_claim(claim: bytes) -> bytes:
-    """Turn a random claim into the claim of a pin."""
-    return PINNED + claim[len(PINNED) :]
+def marked_claim(claim: bytes, mark: bytes) -> bytes:
+    """Turn a random claim into one that begins with `mark`."""
+    return mark + claim[len(mark) :]
 
 
 def exited_claim(claim: bytes, code: int) -> bytes:

@@ -16,14 +16,16 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import BadInput, StillWorking
+from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
-from polity_cli.run import pins, reasons
+from polity_cli.maintenance.pin_cases import AT_WORK, supervisors_of, unpin_words
+from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.report import Phase, WorkReport
 
 _WAIT_LONGER = "wait longer with --timeout"
 
@@ -40,12 +42,26 @@ class Pause:
         self._reason = reason
         self._force = force
         self._lapses = Lapses()
+        self._found_paused: set[str] = set()
+        """The seats that another command has paused."""
 
     def run(self, patience: Patience) -> None:
         """Return when no command of the role runs or can start. Raises PolityError."""
         patience.until(self._prepare)
         patience.until(self._take_seats)
-        patience.until(self._await_commands)
+        try:
+            patience.until(self._await_commands)
+        except Pinned:
+            patience.until(self._give_seats_back)
+            raise
+
+    def _give_seats_back(self, session: Session) -> None:
+        """Undo a pause that has lost the race against a pin. The pinned node takes its role again."""
+        for seat, tenure in reversed(self.paused.items()):
+            if seat in self._found_paused:
+                continue
+            outcome = session.recall(seat, term=tenure.term, reason="a pin came first", deadline=soon())
+            decided(session, Purpose.RECALL, seat, outcome)
 
     def _prepare(self, session: Session) -> None:
         if any(node.name == PAUSED for node in session.members()):
@@ -81,6 +97,7 @@ class Pause:
         elif not tenure.is_paused:
             return self._take_from_holder(session, seat, tenure)
         elif tenure != self.paused.get(seat):
+            self._found_paused.add(seat)
             tenure = _settle(session, seat)
         return self._note_result(seat, tenure)
 
@@ -109,12 +126,52 @@ class Pause:
         return None
 
     def _await_commands(self, session: Session) -> Obstacle | None:
+        if _has_given_way_to_pin(session, self.role, soon()):  # that pin has waited for the work
+            return None
         for seat, tenure in self.paused.items():
-            if obstacle := _command_left(session, seat, tenure) or _tied_work_left(session, seat):
+            if obstacle := self._work_left(session, seat, tenure):
                 return obstacle
         if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
+            if _has_given_way_to_pin(session, self.role, soon()):
+                return None
             raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
         return None
+
+    def _work_left(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
+        """Look for a pin first, because a pinned node renews its lease for ever. Raises Pinned."""
+        lock = session.tenure_of(lock_of(seat), deadline=soon())
+        if disk_pins.suspends_pause(lock):
+            return blocked(seat, str(lock.holder))
+        if lock.is_pinned:
+            return _await_race_with_pin(session, seat, lock)
+        return _command_left(session, seat, pause) or _tied_work_left(session, seat)
+
+
+def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
+    """Return an obstacle if the holder may have heard of the pause first, and so ends the pin. Else raise."""
+    node = str(lock.holder)
+    work = supervisors_of(session, seat, [node]).get(node, WorkReport())
+    may_stop = not work.is_pinned and work.phase in (*AT_WORK, Phase.STOPPING, Phase.BLOCKED)
+    pin = None if may_stop else pins.pin_of(session, seat, soon())
+    if pin is not None:
+        raise pins.refusal(seat, pin)
+    return blocked(seat, node)
+
+
+def _has_given_way_to_pin(session: Session, role: str, deadline: Deadline) -> bool:
+    """Return whether a disk pin, or the request for one, stands in for the role's pause."""
+    tenure = session.tenure_of(role, deadline=deadline)
+    if disk_pins.is_request(tenure):
+        return disk_pins.is_pause_or_its_request(tenure)
+    return disk_pins.suspends_pause(session.tenure_of(lock_of(role), deadline=deadline))
+
+
+def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
+    if _has_given_way_to_pin(session, role, deadline):
+        raise Pinned(
+            f"{role} was pinned during its pause, so somebody may be at work on its disk",
+            hint=f"once that maintenance is over, run `{unpin_words(role)}`, and then this command again",
+        )
 
 
 def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None:
@@ -126,10 +183,8 @@ def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None
 
 
 def _tied_work_left(session: Session, seat: str) -> Obstacle | None:
-    """Return an obstacle if a member of the seat's tie may be on some node. Raises Pinned."""
+    """Return an obstacle if a member of the seat's tie may be on some node."""
     lock = session.tenure_of(lock_of(seat), deadline=soon())
-    if pin := pins.pin_in(session, seat, lock, soon()):  # it came at the same moment
-        raise pins.refusal(seat, pin)
     if node := node_with_work(session, lock_of(seat), lock, soon()):
         return blocked(seat, node)
     if not lock.term:  # the role has never been a tie's
@@ -142,12 +197,15 @@ def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tupl
     role, outcome = session.who_is_meant(check_role(role), deadline=deadline)
     if answered(role, outcome, session.electorate()).is_unused:
         raise never_held(role)
+    _check_resumable(session, role, deadline)
     was_paused = False
     for seat in (*_further_seats(session, role, 1, deadline), role):
         # Not released: the command that the pause has stopped may still run.
         outcome = session.recall(seat, holder=PAUSED, reason=reason or "resumed", deadline=deadline)
         decided(session, Purpose.RECALL, seat, outcome)
         was_paused |= outcome.verdict is Verdict.RECALLED
+    if not was_paused:  # a pin may have come in between
+        _check_resumable(session, role, deadline)
     return role, was_paused
 
 

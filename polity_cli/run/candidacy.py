@@ -96,6 +96,7 @@ class Candidacy:
         lock.clear()  # an agent must not give another run's role back if the next query fails
         if is_run_here(session, job.role, held, Deadline(job.query_timeout_s)):
             raise _busy(job.role, session.node)
+        self._frontend.before_own_term(session, job.role, held)
         lock.write(job.role, 0)
         outcome = session.transfer(
             job.role,

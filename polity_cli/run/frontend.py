@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 from polity_cli.client.client import Client
 from polity_cli.client.library_words import reworded
 from polity_cli.client.session import Session
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -35,6 +36,9 @@ class Frontend:
     def giving_back(self, held: HeldRole) -> Iterator[Stop]:
         """Surround giving the role back. Yields a stop of its own, since a stopped run gives back too."""
         yield Stop()
+
+    def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
+        """Hear of a tenure that was given to this node, before the run replaces it. May raise PolityError."""
 
     def show_progress(self, text: str) -> None:
         """Show what the run waits for at this moment."""

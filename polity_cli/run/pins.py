@@ -10,7 +10,7 @@ transfer from the holder to itself, guarded by the term. None releases the earli
 | afterwards | the holder | with a lease            | it renews that lease                            |
 
 So the lock can lapse only while its holder has a deadline. `--fence manual` leaves out the last step.
-`units/supervisor/custody.py` has the holder's part.
+`units/supervisor/custody.py` has the holder's part, and `disk_pins.py` the pin of a service that is down.
 """
 
 from collections.abc import Collection
@@ -23,7 +23,7 @@ from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import PINNED, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Pinned
 from polity_cli.system.clock import Deadline
@@ -80,8 +80,12 @@ def refusal(seat: str, found: Pin) -> Pinned:
 
 def pin(session: Session, name: str, lock: Tenure, reason: str, deadline: Deadline) -> Outcome:
     """Propose a pin after this tenure of the lock `name`. Raises PolityError."""
-    text = f"{PIN}: {reason}" if reason else PIN
-    return _propose_next_term(session, name, lock, text, deadline, pinned=True)
+    return _propose_next_term(session, name, lock, logged(reason), deadline, pinned=True)
+
+
+def logged(reason: str) -> str:
+    """Return the entry in the log for a pin with the user's reason."""
+    return f"{PIN}: {reason}" if reason else PIN
 
 
 def unpin(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
@@ -113,7 +117,7 @@ def _propose_next_term(
             term=lock.term,
             anew=True,
             leased=leased,
-            pinned=pinned,
+            mark=PINNED if pinned else b"",
             reason=reason,
             deadline=deadline,
         )

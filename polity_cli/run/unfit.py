@@ -13,6 +13,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.places import RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError
+from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
@@ -104,6 +105,9 @@ class UnfitStandby:
 
     def _pass_on(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
         """Give a seat back without a release, so that the next holder still waits for earlier commands."""
+        if disk_pins.is_request(tenure):
+            disk_pins.withdraw(session, seat, tenure, Deadline(QUERY_TIMEOUT_S))
+            return
         outcome = session.recall(
             seat,
             holder=session.node,
@@ -128,6 +132,8 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
     tenure = session.tenure_of(seat, deadline=deadline)
     if tenure.holder != session.node or tenure.is_of_a_run:
         return None
+    if disk_pins.is_request(tenure):
+        return tenure
     if not entry_of(tenure, 0, is_chosen=True).is_transfer:
         return None
     was_of_a_run = tenure.after[ID_BYTES:].startswith(LEASED)

@@ -17,6 +17,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.run import disk_pins, pins
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
@@ -82,6 +83,26 @@ class WorkLock:
                 on_wait(str(error))
             stop.wait(pause_s)
         return None
+
+    def pin_on_request(self, session: Session, seat: str, request: Tenure) -> bool:
+        """Take step 2 of `disk_pins.py`, and return whether the lock is pinned here. Raises PolityError.
+
+        No work may be on this node. Nothing is released, so `take` still waits for all earlier work.
+        """
+        name = lock_of(seat)
+        log = session.tenures(seat, current=request, limit=1, deadline=_soon())
+        reason = next((entry.reason for entry in log if entry.term == request.term), pins.PIN)
+        with session.changing_work_locks():
+            if not session.tenure_of(name, deadline=_soon()).is_vacant:
+                own = self._win(session, name).own
+                if own is None or own.is_pinned:
+                    return own is not None
+                session.recall(name, term=own.term, reason=WORK_GONE, deadline=_soon())
+            outcome = session.elect(name, mark=disk_pins.mark_after(request), reason=reason, deadline=_soon())
+            if session.tenure_of(seat, deadline=_soon()).term != request.term:
+                self._free(session, name, WORK_GONE)
+                return False
+        return outcome.verdict is Verdict.WON
 
     def resume(self, stop: Stop) -> HeldRole | None:
         """Renew the lock under which this node has worked, if it still has that lock. Raises PolityError.
@@ -154,6 +175,8 @@ class WorkLock:
         if tenure.is_pinned and tenure.holder == session.node:
             logger.debug("%s: keeps term %d, because that is pinned to this node", name, tenure.term)
             return _Attempt(tenure)
+        if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
+            return _Attempt()  # the role is back in its pause, which this node has yet to hear
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):

@@ -56,6 +56,8 @@ def _crashing(case: ServiceCase) -> Iterator[Problem]:
     nodes = ", ".join(sorted({crash.node for crash in case.crashes}))
     text = f"{role} fails again and again, on {nodes}: {case.crashes[0].reason}"
     hint = f"`polity log {shell_word(role)}` shows each failure"
+    if any(member.endswith(".mount") for found in case.facts.reported for member in found.work.members):
+        hint += f". To repair its data, `polity pin {shell_word(role)}` mounts the disk without the service"
     yield Problem(Level.ERROR, ProblemKind.CRASHING, role, text, hint)
 
 

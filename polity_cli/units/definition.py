@@ -51,6 +51,11 @@ class Definition(NamedTuple):
         earlier = self.units[: self.units.index(self.mounts[-1])]
         return [unit for unit in earlier if not is_mount(unit)]
 
+    @property
+    def disk_layers(self) -> list[str]:
+        """The mounts, and the services before them."""
+        return [unit for unit in self.units if is_mount(unit) or unit in self.before_mounts]
+
     def mounts_before(self, unit: str) -> list[str]:
         """Return the mounts without which a named unit must not run."""
         return [earlier for earlier in self.units[: self.units.index(unit)] if is_mount(earlier)]

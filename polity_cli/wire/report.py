@@ -128,6 +128,8 @@ class WorkReport(NamedTuple):
 
     With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
     """
+    missing_layer: str = ""
+    """Under a pin: the first unit that is not up, among the mounts and the units before them."""
     seat: str = ""
     term: int = 0
     failure: str = ""
@@ -145,6 +147,8 @@ class WorkReport(NamedTuple):
     """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
     can_reload: bool = False
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
+    can_pin_disk: bool = False
+    """Whether the supervisor knows `run/disk_pins.py`. Any other would start the service."""
     reload_error: str = ""
     version: str = ""
     """Of the supervisor, which may be older than the node's agent."""

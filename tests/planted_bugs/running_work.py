@@ -3,8 +3,9 @@
 from math import inf
 
 from polity_cli.client.session import Session
-from polity_cli.maintenance import pin
-from polity_cli.run import pins
+from polity_cli.maintenance import pin, pin_cases
+from polity_cli.run import disk_pins, pins, work_lock
+from polity_cli.run.handover import Wait
 from polity_cli.run.holder import Holder
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.units.supervisor import inheritance
@@ -22,7 +23,7 @@ from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Care, Mistake, Script
+from tests.simulation.runs.ties import Care, Mistake, Repair, Script
 
 PIN = Incident(5.0, "n0", Care.PIN)
 UNPIN = Incident(8.0, "n0", Care.UNPIN)
@@ -176,3 +177,24 @@ def a_boot_ends_the_pin(patch):
             self._free(session, self._names[0], reason)
 
     patch.setattr(WorkLock, "clear", clear)
+
+
+PAUSE = Incident(4.0, "n0", Repair.PAUSE)
+DISK_PIN = Incident(8.0, "n1", Repair.PIN)
+
+
+@bug(_finds("G8", PAUSE, DISK_PIN, stops_s=(0.1,)))
+def a_request_for_the_disk_counts_as_a_transfer(patch):
+    patch.setattr(Custody, "pin_on_request", lambda *_: None)
+
+
+@bug(_finds("G8", PAUSE, DISK_PIN, UNPIN._replace(at_s=14.0), stops_s=(0.1,)))
+def a_disk_pin_forgets_the_pause(patch):
+    patch.setattr(disk_pins, "suspends_pause", lambda _: False)
+
+
+@bug(_finds("G1", PAUSE, DISK_PIN, fences=("manual", "manual")))
+def a_disk_pin_waits_for_no_earlier_work(patch):
+    patch.setattr(pin_cases, "obstacle_to_request", lambda *_: None)
+    patch.setattr(WorkLock, "_has_lapsed", lambda *_: True)
+    patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())

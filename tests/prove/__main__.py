@@ -189,7 +189,12 @@ def beats(count: int, *, jobs: int) -> Iterator[Row]:
 
 
 def tied_work(count: int, *, jobs: int) -> Iterator[Row]:
-    draws = {"faults": ties.draw, "pins and replacements": ties.draw_care, "members": draw_members}
+    draws = {
+        "faults": ties.draw,
+        "pins and replacements": ties.draw_care,
+        "disk pins": ties.draw_disk,
+        "members": draw_members,
+    }
     for name, draw in draws.items():
         with multiprocessing.get_context("fork").Pool(jobs) as pool:
             failures = pool.imap(partial(ties.failure_of, draw=draw), range(count))

@@ -74,6 +74,11 @@ class Look(NamedTuple):
         return "{} runs without {}".format(*self.hidden) if self.hidden else ""
 
     @property
+    def missing_layer(self) -> str:
+        """The first of the disk's layers that does not run, or ""."""
+        return next((unit for unit in self.definition.disk_layers if not is_running(self.states[unit])), "")
+
+    @property
     def is_stopped(self) -> bool:
         """Whether a named unit is down, and nothing is starting."""
         units = self.definition.units

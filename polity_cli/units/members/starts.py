@@ -2,7 +2,8 @@
 
 - A named unit starts once those before it are up. One that runs already is accepted as it is.
 - No mount starts over a service that comes after it.
-- Under a pin nothing is judged, and only a person's start starts anything.
+- Under a pin nothing is judged, and only a person's start starts anything. But a term that begins under a
+  disk pin tries each layer of the disk once.
 
 All that polity remembers is in `Progress`, so a first start, an adoption, a replacement of the supervisor and
 the end of a pin differ only in what they see. All times are by systemd's clock.
@@ -40,6 +41,8 @@ class Stage(StrEnum):
 
     DUE = "due"
     """polity has yet to start the unit."""
+    WANTED = "wanted"
+    """The same, in spite of a pin."""
     STARTED = "started"
     CRASHED = "crashed"
     """The unit waits for a restart in place, which is counted already."""
@@ -252,13 +255,26 @@ def next_pinned_step(progress: Progress, look: Look, now_s: float) -> Step:
     """Complete a person's start that systemd cannot. A unit is STARTED only while polity's own job lasts."""
     for unit, mark in progress.marks.items():
         state = look.states[unit]
-        if mark.stage is not Stage.DUE and not state["Job"]:
+        if mark.stage not in (Stage.DUE, Stage.WANTED) and not state["Job"]:
             progress = progress.marked(unit, Stage.DUE, max(mark.since_s, time_of(state, "Condition")))
-    step = Step(progress)
+    step = _start_wanted(progress, look, now_s)
     for unit in progress.with_stage(Stage.DUE):
         if not step.wish.starts:
             step = _complete_start(unit, step.progress, look, now_s)
     return _with_turns(step, look)
+
+
+def _start_wanted(progress: Progress, look: Look, now_s: float) -> Step:
+    """Start the next layer of the disk. After one that has failed, the others are left to a person."""
+    units = look.definition.units
+    for unit in progress.with_stage(Stage.WANTED):
+        earlier = [look.states[name] for name in units[: units.index(unit)]]
+        if any(state["Job"] for state in earlier):
+            break
+        if all(map(is_running, earlier)) and is_down(look.states[unit]) and not look.services_below(unit):
+            return _starting(progress, Start(unit), now_s)
+        progress = progress.marked(unit, Stage.DUE, progress.marks[unit].since_s)
+    return Step(progress)
 
 
 def _complete_start(unit: str, progress: Progress, look: Look, now_s: float) -> Step:

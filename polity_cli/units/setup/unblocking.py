@@ -7,7 +7,8 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.run import work_lock
+from polity_cli.errors import OutcomeUnknown
+from polity_cli.run import disk_pins, work_lock
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.units.guards import inspection
@@ -39,8 +40,20 @@ def _blocked_tie(role: str) -> Tie | None:
     return tie if tie and state_of(tie).left else None
 
 
+def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
+    """Pause the role again, so that no node starts on what a dead node has half restored."""
+    tenure = session.tenure_of(role, deadline=deadline)
+    if tenure.is_paused:
+        return
+    after = disk_pins.restore_pause(session, role, tenure, deadline).tenure
+    if after is None or not after.is_paused:
+        raise OutcomeUnknown(f"{role} may not be back in its pause, and stays blocked", hint="run this again")
+
+
 def lift(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
     """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
+    if block.lock is not None and disk_pins.suspends_pause(block.lock):
+        _restore_pause(session, role, deadline)
     is_done = block.lock is not None and work_lock.unblock(session, lock_of(role), block.lock, deadline)
     if block.tie is None or block.node != session.node:
         return is_done

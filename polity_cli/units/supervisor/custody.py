@@ -83,6 +83,15 @@ class Custody:
             if lock.is_pinned and lock.holder != session.node:
                 raise Busy(f"{seat} is pinned to {lock.holder}")
 
+    def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
+        """Pin the lock to this node, for the run that stands by. Raises Busy, and other errors of polity."""
+        try:
+            if not self._lock.pin_on_request(session, seat, request):
+                raise Busy(f"{seat} should be pinned here, but its work lock is not free")
+        finally:  # whatever this node may have won, it frees once that is no pin
+            self._kept_name = lock_of(seat)
+            self._node.waker.wake()
+
     def _apply_renewals(self) -> None:
         """Take the latest answers, and follow the lock into a later tenure of this node."""
         renewals = self.renewals

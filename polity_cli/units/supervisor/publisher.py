@@ -29,7 +29,7 @@ class StatusPublisher:
     def __init__(self, node: Node) -> None:
         definition = node.definition
         self.reporter = Reporter(node.client, node.job, definition.members, definition.fence_kind)
-        self.reporter.describe(can_reload=True, version=__version__, options=node.options)
+        self.reporter.describe(can_reload=True, can_pin_disk=True, version=__version__, options=node.options)
         self._node = node
         self._unfit = UnfitStandby(Frontend())
         self._has_withdrawn = False
@@ -152,6 +152,7 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "lock_term": decision.state.lock_term if is_at_work else 0,
         "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
         "without_mount": decision.showing.without_mount,
+        "missing_layer": decision.showing.missing_layer,
         "is_down": decision.showing.is_down,
     }
     if facts.role.lease is not None:

@@ -8,6 +8,7 @@ from math import inf
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
+from polity_cli.run import disk_pins
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.renewals import Renewals, log_notices
@@ -140,10 +141,12 @@ class RoleKeeper:
         self._stop_limit = self._stop_limit or StopLimit(self.held)
         return Task(self._stop_limit.keep_extending)
 
-    def dropping(self, ended: Ended) -> Task:
+    def dropping(self, ended: Ended, *, to_pause: bool = False) -> Task:
         held = self._stop_renewing()
 
         def drop(stop: Stop) -> None:
+            if to_pause:
+                _restore_pause(held)
             try:
                 held.give_back(released=False, reason=self._with_cause(ended).reason)
                 self._is_dropped = True
@@ -153,11 +156,17 @@ class RoleKeeper:
         logger.debug("%s: gives the role back early, because the stop is blocked", held.job.role)
         return Task(drop)
 
-    def releasing(self, ended: Ended) -> Task:
+    def releasing(self, ended: Ended, *, to_pause: bool = False) -> Task:
         assert self._run is not None
         steps = self._run.steps
         held = self._stop_renewing()
-        return Task(lambda _: steps.release(held, self._with_cause(ended)), self.close)
+
+        def release(_: Stop) -> None:
+            if to_pause:
+                _restore_pause(held)
+            steps.release(held, self._with_cause(ended))
+
+        return Task(release, self.close)
 
     def _stop_renewing(self) -> HeldRole:
         assert self.renewals is not None
@@ -169,6 +178,12 @@ class RoleKeeper:
         if ended.stopped_by and not ended.stop_cause:
             return ended._replace(stop_cause=self._node.control.stop_cause())
         return ended
+
+
+def _restore_pause(held: HeldRole) -> None:
+    """Pause the role if this node still has it, as after `polity unpin` of an earlier version."""
+    with suppress(PolityError), held.session(QUERY_TIMEOUT_S, Stop()) as session:
+        disk_pins.restore_pause(session, held.job.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
 
 
 def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:

@@ -4,6 +4,7 @@ from math import inf
 from time import monotonic
 
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.run import disk_pins
 from polity_cli.run.reporter import Reporter
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
@@ -128,7 +129,10 @@ class Succession:
         self._custody.hold(lock, is_inherited=True, is_pinned=holding.is_pinned)
         mode = Mode.PINNED if holding.is_pinned else Mode.RUNNING
         return state._replace(
-            mode=mode, progress=self._progress_in(holding), readiness=_readiness_in(holding)
+            mode=mode,
+            progress=self._progress_in(holding),
+            readiness=_readiness_in(holding),
+            suspends_pause=disk_pins.suspends_pause(lock.tenure),
         )
 
     def _progress_in(self, holding: Holding) -> Progress:

@@ -29,7 +29,7 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules.decide import decide
 from polity_cli.units.supervisor.rules.decision import Decision, Errand, Showing, State
-from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE
+from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import Facts, Trouble
 from polity_cli.units.supervisor.succession import Succession
 from polity_cli.units.supervisor.tie_run import TieRun
@@ -45,7 +45,7 @@ class Supervisor:
         self._publisher = StatusPublisher(node)
         self._reporter = self._publisher.reporter
         self._custody = Custody(node)
-        self._role = RoleKeeper(node, partial(TieRun, node, self._reporter, self._custody.check_may_stand))
+        self._role = RoleKeeper(node, partial(TieRun, node, self._reporter, self._custody))
         self._timers = TimerSetter(node, self._custody)
         self._checks = Checks(node)
         self._succession = Succession(node, self._role, self._custody, self._reporter)
@@ -226,13 +226,13 @@ class Supervisor:
             case Errand.NOTE_UNFIT:
                 return Task(self._publisher.keep_note)
             case Errand.DROP_ROLE:
-                return role.dropping(ended)
+                return role.dropping(ended, to_pause=ended == FOR_PAUSE)
             case Errand.RELEASE_LOCK:
                 return custody.releasing(is_for_new_line=ended == FOR_NEW_LINE)
             case Errand.FREE_LOCKS:
                 return custody.freeing(self._publisher.withdraw_earlier_note)
             case Errand.RELEASE_ROLE:
-                return role.releasing(ended)
+                return role.releasing(ended, to_pause=ended == FOR_PAUSE)
             case Errand.AWAIT_UNPIN:
                 return custody.awaiting_unpin()
             case unknown:

@@ -1,10 +1,11 @@
 """One run of a supervisor: it stands by until it has the role, and later gives that back."""
 
-from collections.abc import Callable
 from logging import INFO, WARNING
 
 from polity_cli.client.session import Session
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
+from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
@@ -13,18 +14,19 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.work import Work
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.node import Node
 
 
 class TieRun(Frontend, Work):
-    """The frontend and the work of its `Run`. `check_seat` raises Busy to keep the run from a seat."""
+    """The frontend and the work of its `Run`."""
 
-    def __init__(self, node: Node, reporter: Reporter, check_seat: Callable[[Session, str], None]) -> None:
+    def __init__(self, node: Node, reporter: Reporter, custody: Custody) -> None:
         super().__init__()
         self.news = ""
         self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)
         self._wake = node.waker.wake
-        self._check_seat = check_seat
+        self._custody = custody
 
     def acquire(self, stop: Stop) -> HeldRole | None:
         """Wait for the role. Returns None at `stop`. Raises PolityError if waiting cannot help."""
@@ -42,7 +44,11 @@ class TieRun(Frontend, Work):
         return held
 
     def check_may_stand(self, session: Session, job: Job) -> None:
-        self._check_seat(session, job.role)
+        self._custody.check_may_stand(session, job.role)
+
+    def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
+        if disk_pins.is_request(given):
+            self._custody.pin_on_request(session, seat, given)
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         logger.log(WARNING if is_urgent else INFO, "%s%s", text, hint and f"; {hint}")

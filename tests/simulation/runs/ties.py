@@ -1,4 +1,4 @@
-"""Simulates ties with work that outlives its process: `python -m tests.simulation.runs.ties SEED [care]`.
+"""Simulates ties, whose work outlives its process: `python -m tests.simulation.runs.ties SEED [care|disk]`.
 
 G1  with the fence watchdog or manual, the work is never on two nodes
 G2  a node is reset only with the fence watchdog, and while its work is there or its supervisor has failed
@@ -8,6 +8,8 @@ G5  in a schedule without a fault, no work stops that nobody has asked to stop
 G6  from the success of a pin until somebody ends it, no other node starts, nothing is reset, and the work
     stops only with its supervisor
 G7  work that ran without a role is adopted only if no other node has worked beside it
+G8  after the pin of a service that fails or is paused, its node has the mounts. No later service starts
+    without a person, until that pin ends, and a pause is resumed
 
 `tied/judge.py` has the claims about the members, M1 to M6, which each script must keep too.
 """
@@ -23,11 +25,13 @@ from typing import NamedTuple
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.patience import Patience
+from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin import Pinning, Unpinning
-from polity_cli.run import work_lock
+from polity_cli.run import disk_pins, pins, work_lock
 from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.units.setup import unblocking
 from tests.judges.operation import Violation
 from tests.simulation.runs.maintenance_plan import Order, Verb
 from tests.simulation.runs.operators import Operator
@@ -58,6 +62,16 @@ class Act(Enum):
 
 class Mistake(Enum):
     UNBLOCK = "a user frees role and lock of a node that only hangs"
+
+
+class Repair(Enum):
+    DAMAGE = "the data is damaged, so that the last service starts on no node"
+    PAUSE = "a user pauses the role"
+    PIN = "a user pins the role to it"
+    PIN_ALL = "a user pins all services"
+    OLD_UNPIN = "a user unpins the role with version 0.2.0"
+    RESUME = "a user resumes the role"
+    KILL = "the latest command is killed"
 
 
 class Care(Enum):
@@ -107,7 +121,12 @@ class Ties(Simulation):
         self.pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
         self._untied = script.adopter
         self._added = set()
-        self._has_pins = any(incident.kind is Care.PIN for incident in script.incidents)
+        self.disk_pins, self.is_damaged, self._has_disk_pin = 0, False, False
+        self._stays_paused, self._resumes, self._commands = False, 0, []
+        self.complaints = []
+        self._has_pins = any(
+            incident.kind in (Care.PIN, Repair.PIN, Repair.PIN_ALL) for incident in script.incidents
+        )
         self._reporting = Reporting(self.environment)
         if script.adopter:
             self._machines[script.adopter].start_untied()
@@ -167,8 +186,16 @@ class Ties(Simulation):
         is_overruled = any(
             it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
         )
-        if self._is_paused and not is_overruled:
+        is_for_disk = disk_pins.suspends_pause(self._judge_of_takeovers.newest(lock_of(ROLE)))
+        if self._is_paused and not (is_overruled or is_for_disk):
             self.accuse(f"G3: the work starts on {machine.node} during a pause")
+
+    def on_start_by_supervisor(self, machine, unit):
+        if unit is not machine.members[-1] or any(type(it.kind) is Deed for it in self.script.incidents):
+            return
+        unit.fails_to_start = self.is_damaged
+        if self._has_disk_pin or self._stays_paused:
+            self.accuse(f"G8: {unit.name} starts on {machine.node}")
 
     def on_reset(self, machine):
         if self.pinned_to == machine.node:
@@ -225,6 +252,22 @@ class Ties(Simulation):
                 self._as_user(other, self._pin)
             case Care.UNPIN:
                 self._as_user(other, self._unpin)
+            case Repair.DAMAGE:
+                self.is_damaged = True
+                machine.services[-1].exit()
+            case Repair.PAUSE:
+                self._as_user("n2", self._pause)
+            case Repair.PIN:
+                self._as_user("n2", partial(self._pin, on=node))
+            case Repair.PIN_ALL:
+                self._as_user("n2", partial(self._pin, roles=()))
+            case Repair.OLD_UNPIN:
+                self._end_pin()
+                self._ask("n2", _unpin_only_the_lock)
+            case Repair.RESUME:
+                self._as_user("n2", self._resume)
+            case Repair.KILL:
+                self._commands[-1].kill()
             case Care.RELOAD if machine:
                 deeds.reload(machine, int(incident.to[0]))
             case Care.REFENCE if machine:
@@ -238,17 +281,44 @@ class Ties(Simulation):
                 command(Patience(lambda: self.environment.session(node), Deadline(10), Stop(), say))
             except PolityError as error:
                 say(str(error))
+                self.complaints.append(str(error))
 
         self._helpers.append(Process(self.environment.net, f"user {len(self._helpers)} on {node}", node, run))
+        self._commands.append(self._helpers[-1])
 
-    def _pin(self, patience):
+    def _pause(self, patience):
+        Pause(ROLE, 1, "", force=False).run(patience)
+        self._stays_paused = not self._resumes
+
+    def _resume(self, patience):
+        def step(session):
+            resume(session, ROLE, "", Deadline(5))
+
+        self._stays_paused = False
+        self._resumes += 1
+        patience.until(step)
+
+    def _pin(self, patience, on=None, roles=(ROLE,)):
         unpins = None if self._unpinning else self._unpins
-        pinning = Pinning([ROLE], "")
+        pinning = Pinning(roles, "", on)
         pinning.run(patience)
+        self.complaints += pinning.warnings
+        if not pinning.nodes:
+            return
         self.environment.say("the pin has succeeded")
         self.pins += 1
         if unpins == self._unpins:
             self.pinned_to = pinning.nodes[ROLE]
+            if pinning.disk_pins:
+                self._on_disk_pin(self._machines[self.pinned_to], is_judged=on is not None)
+
+    def _on_disk_pin(self, machine, *, is_judged):
+        self.disk_pins += 1
+        self._has_disk_pin = True
+        if is_judged:
+            for unit in machine.members[:-1]:
+                if not unit.starts:
+                    self.accuse(f"G8: the pin has succeeded without {unit.name}")
 
     def _unpin(self, patience):
         self._end_pin()
@@ -261,6 +331,7 @@ class Ties(Simulation):
 
     def _end_pin(self):
         self.pinned_to = None
+        self._has_disk_pin = False
         self._unpins += 1
 
     def _order(self, verb, by, target):
@@ -287,7 +358,7 @@ class Ties(Simulation):
         lock = work_lock.blocking(session, ROLE, Deadline(5))
         if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
             self._end_pin()
-            work_lock.unblock(session, lock_of(ROLE), lock, Deadline(5))
+            unblocking.lift(session, ROLE, unblocking.Block(lock.holder, lock, None), Deadline(5))
 
     def _unblock_blindly(self, session):
         work_lock.unblock(session, lock_of(ROLE), session.tenure_of(lock_of(ROLE)), Deadline(5))
@@ -296,11 +367,14 @@ class Ties(Simulation):
     def _finish(self):
         net = self.environment.net
         self._calm.set()
+        self.is_damaged = False
         self._apply_incident(Incident(0.0, "all", Kind.CLEAR))
         if self._has_pins:
             net.run(net.now_s + 5)
             self._as_user("n2", self._unpin)
             net.run(net.now_s + 12)
+        if any(incident.kind is Repair.PAUSE for incident in self.script.incidents):
+            self._as_user("n2", self._resume)
 
         for machine in self._machines.values():
             if machine.judge.may_be_stopped:
@@ -324,6 +398,10 @@ class Ties(Simulation):
         for machine in self._machines.values():
             machine.program.kill()
         super()._kill_all()
+
+
+def _unpin_only_the_lock(session):
+    pins.unpin(session, lock_of(ROLE), session.tenure_of(lock_of(ROLE)), Deadline(5))
 
 
 def play(script):
@@ -397,6 +475,30 @@ def draw_care(seed):
     )
 
 
+def draw_disk(seed):
+    """Pins of a service that fails or is paused, with a fault, a kill or another command soon after each."""
+    rng = Random(seed)
+    incidents = [Incident(4.0, HOLDER, rng.choice((Repair.DAMAGE, Repair.PAUSE)))]
+    at_s = 4.0
+    for kind in (Repair.PIN, *rng.choices((Repair.PIN, Repair.PIN, Care.UNPIN), k=rng.randrange(2, 6))):
+        at_s += rng.choice((0.02, 3.0, 8.0, 14.0))
+        node = rng.choice(("n0", "n1"))
+        soon_s = at_s + rng.choice((0.05, 0.15, 3.0)) * rng.random()
+        faults = [it for it in _fault(rng, soon_s) if it.kind is not Kind.RECALL]  # a recall ends a pause
+        faults = [it._replace(node=node) if it.node == HOLDER else it for it in faults]
+        other = rng.choice((Repair.KILL, Repair.PIN, Repair.PAUSE, Repair.RESUME, Care.UNPIN, Care.RELOAD))
+        rival = Incident(soon_s, rng.choice(("n0", "n1")), other, ("10",))
+        incidents += [Incident(at_s, node, kind), *rng.choice((faults, [rival]))]
+    return Script(
+        tuple(incidents),
+        fences=(rng.choice(("watchdog", "manual")),) * 2,
+        stops_s=tuple(rng.choices((0.1, 2.0, 15.0), (6, 2, 1), k=3)),
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
+        seed=seed,
+        units=rng.choice((("data.mount", "db.service"), ("web.service", "data.mount", "db.service"))),
+    )
+
+
 def _fault(rng, at_s):
     lasts_s = rng.choice((1.0, 7.0, 22.0))
     cut = rng.choice((Kind.ISOLATE_HOLDER, Kind.ISOLATE_HOLDER, Kind.SCATTER, Kind.LOSE))
@@ -416,5 +518,5 @@ def failure_of(seed, draw=draw):
 
 
 if __name__ == "__main__":
-    chosen = draw_care if "care" in sys.argv else draw
+    chosen = {"care": draw_care, "disk": draw_disk}.get(sys.argv[-1], draw)
     print(*play(chosen(int(sys.argv[1]))).environment.lines, sep="\n")

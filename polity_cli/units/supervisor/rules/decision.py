@@ -60,6 +60,8 @@ class State(NamedTuple):
     """By systemd's clock. A person has stopped a service, and only a later start undoes that. Else 0."""
     lock_term: int = 0
     """The latest term of the work lock whose pin, or lack of a pin, is in force."""
+    suspends_pause: bool = False
+    """Whether the latest pin stands in for a pause."""
 
 
 class Errand(Enum):
@@ -120,6 +122,7 @@ class Showing(NamedTuple):
     """For `Errand.NOTE_UNFIT`."""
     without_mount: tuple[str, ...] = ()
     is_down: bool = False
+    missing_layer: str = ""
 
 
 class Remark(NamedTuple):

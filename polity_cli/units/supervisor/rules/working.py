@@ -7,11 +7,11 @@ pin the timers run again first, and only then does this node propose a lock that
 from logging import INFO, WARNING
 from math import inf
 
-from polity_cli.run import reasons
+from polity_cli.run import disk_pins, reasons
 from polity_cli.units.members import starts
 from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.members.judge import Ending
-from polity_cli.units.members.starts import Progress, Step
+from polity_cli.units.members.starts import Progress, Stage, Step
 from polity_cli.units.supervisor.orders import LetGo
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, ending, obedience
@@ -39,12 +39,16 @@ def begin(state: State, facts: Facts) -> Transition:
     role, lock = facts.leases
     now_s = facts.members.now_s
     progress = state.progress if facts.adoption else Progress.all_due(facts.definition.units, now_s)
-    verb = "adopts" if facts.adoption else "starts"
+    deed = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
+    if disk_pins.is_disk_pin(lock.tenure):
+        deed = "starts only the layers of its disk, because it is pinned"
+        for unit in facts.definition.disk_layers:
+            progress = progress.marked(unit, Stage.WANTED, now_s)
     return Transition(
         Mode.PINNED if lock.tenure.is_pinned else Mode.RUNNING,
         State(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
         f"may start, because it has the work lock (term {lock.tenure.term})",
-        (Remark(INFO, f"{role.tenure.holder} holds {role.text}, and {verb} {facts.definition.text}"),),
+        (Remark(INFO, f"{role.tenure.holder} holds {role.text}, and {deed}"),),
     )
 
 
@@ -79,6 +83,12 @@ def pinned(state: State, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
     if transition := _loss_or_end(state, facts):
         return transition
+    if lock.tenure.is_pinned:
+        state = state._replace(suspends_pause=disk_pins.suspends_pause(lock.tenure))
+    elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
+        # This stop needs no deadline, because the lock still cannot lapse.
+        remark = Remark(INFO, f"{role.name} is pinned no longer, and returns to its pause")
+        return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", remark)
     timers = deadlines.under_pin(lock, facts.now_s)
     if _may_unpin(role, lock):
         timers = timers._replace(fence_s=lock.deadline_s)
@@ -98,9 +108,8 @@ def pinned(state: State, facts: Facts) -> Decision | Transition:
 
 
 def _may_unpin(role: Lease, lock: Lease) -> bool:
-    """Return whether the pin is over, and a deadline would stop no work, except for a pause."""
-    can_do_without_pin = role.other_tenure.is_paused if role.other_tenure else role.is_fresh
-    return not lock.tenure.is_pinned and lock.is_fresh and can_do_without_pin
+    """Return whether the pin is over, and a deadline would stop no work."""
+    return not lock.tenure.is_pinned and lock.is_fresh and role.is_fresh and role.other_tenure is None
 
 
 def _loss_or_end(state: State, facts: Facts) -> Transition | None:
@@ -128,7 +137,7 @@ def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settl
     are_timers_set = facts.timers.in_force == timers
     has_permit = members.duty is Duty.RUN or are_timers_set
     readiness = _readiness(state.readiness, step, facts)
-    showing = _showing(state, readiness, facts)
+    showing = _showing(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s
     if showing.phase is Phase.UP:
         readiness = readiness._replace(up_since_s=min(readiness.up_since_s, members.now_s))
@@ -177,16 +186,19 @@ def _showing(state: State, readiness: Readiness, facts: Facts) -> Showing:
     if state.mode is Mode.PINNED:
         text += ", pinned"
     if facts.members.is_silent:
-        return Showing(text, Phase.STARTING, "polity cannot see the members")
+        unseen = next(iter(facts.definition.disk_layers), "")
+        return Showing(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
     if look is None:
         return Showing(text)
     why = look.why_not_up or _why_not_ready(state, readiness, facts)
+    is_at_rest = all(mark.stage is Stage.DUE for mark in state.progress.marks.values())
     return Showing(
         text,
         Phase.STARTING if why else Phase.UP,
         why,
         without_mount=look.without_mount,
-        is_down=state.mode is Mode.PINNED and look.is_stopped and not look.without_mount,
+        is_down=state.mode is Mode.PINNED and is_at_rest and look.is_stopped and not look.without_mount,
+        missing_layer=look.missing_layer if state.mode is Mode.PINNED else "",
     )
 
 

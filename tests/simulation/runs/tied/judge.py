@@ -140,6 +140,7 @@ class MemberJudge:
 
     def on_start_by_supervisor(self, unit):
         self._started_by_person.discard(unit)
+        self._world.on_start_by_supervisor(self._machine, unit)
 
     def _on_service_start(self, service):
         for mount in self._missing_mounts(service):

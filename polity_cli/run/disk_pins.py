@@ -1,0 +1,69 @@
+"""A *disk pin* gives one node the mounts of a service that fails or is paused, and starts no service.
+
+1. Any node makes a *request*: it gives the role to the chosen node, in a tenure with the mark of a pin. That
+   tenure needs no lease, and allows no work.
+2. The supervisor there wins the work lock as always, but in a pinned tenure. It frees that again if the
+   request is gone by then. So an unpin, which withdraws the request first, either sees the pin or is seen.
+3. Only then does it begin its own term of the role. From here on this is any pin (`pins.py`) after a boot:
+   the node waits for all earlier work, and confirms the lock.
+
+Every other pin is a transfer, so a disk pin is known by the vacancy that it fills. The mark of request and
+pin says whether they stand in for a pause. Whoever ends such a pin first gives the role back to the pause.
+"""
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.tenure import PAUSED, PINNED, Tenure
+from polity_cli.system.clock import Deadline
+
+# The voters keep these prefixes of claims, so they must not change.
+_AFTER_FAILURE = PINNED + b"f"
+_DURING_PAUSE = PINNED + b"p"
+
+
+def is_request(role: Tenure) -> bool:
+    return role.is_pinned
+
+
+def is_pause_or_its_request(role: Tenure) -> bool:
+    return role.is_paused or (is_request(role) and role.claim.startswith(_DURING_PAUSE))
+
+
+def is_disk_pin(lock: Tenure) -> bool:
+    is_transfer = lock.claim_before == lock.claim
+    return lock.is_pinned and not is_transfer
+
+
+def suspends_pause(lock: Tenure) -> bool:
+    return is_disk_pin(lock) and lock.claim.startswith(_DURING_PAUSE)
+
+
+def mark_after(role: Tenure) -> bytes:
+    """Return the mark of a request or a pin that follows this tenure of the role."""
+    return _DURING_PAUSE if is_pause_or_its_request(role) else _AFTER_FAILURE
+
+
+def request(session: Session, seat: str, role: Tenure, node: str, reason: str, deadline: Deadline) -> Outcome:
+    """Propose a request after this tenure of the role. Raises PolityError."""
+    mark = mark_after(role)
+    if role.is_vacant:
+        return session.elect(seat, as_node=node, mark=mark, reason=reason, deadline=deadline)
+    return session.transfer(
+        seat, node, term=role.term, anew=True, mark=mark, reason=reason, deadline=deadline
+    )
+
+
+def withdraw(session: Session, seat: str, role: Tenure, deadline: Deadline) -> Outcome:
+    """Propose to put the role back as it was before this request. Raises PolityError."""
+    if is_pause_or_its_request(role):
+        return restore_pause(session, seat, role, deadline)
+    return session.recall(seat, term=role.term, reason="the pin was called off", deadline=deadline)
+
+
+def restore_pause(session: Session, seat: str, role: Tenure, deadline: Deadline) -> Outcome:
+    """Propose a pause after this tenure, with the reason of the latest pause. Raises PolityError."""
+    log = session.tenures(seat, current=role, deadline=deadline)
+    reason = next((entry.reason for entry in log if entry.holder == PAUSED), "")
+    if role.is_vacant:
+        return session.elect(seat, as_node=PAUSED, reason=reason, deadline=deadline)
+    return session.transfer(seat, PAUSED, term=role.term, anew=True, reason=reason, deadline=deadline)

@@ -1,0 +1,121 @@
+"""Pins of services that fail, are paused or move, and their races with other commands."""
+
+import pytest
+
+from polity_cli.maintenance import pin_cases
+from polity_cli.run.reporter import Reporter
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.units import Habits
+from tests.simulation.runs.ties import Act, Care, Repair, Script, draw_disk, play
+
+PAUSE = Incident(4.0, "n0", Repair.PAUSE)
+DAMAGE = Incident(4.0, "n0", Repair.DAMAGE)
+PIN = Incident(8.0, "n1", Repair.PIN)
+
+
+def _play(*incidents, **options):
+    return play(Script(incidents, **{"stops_s": (0.1,)} | options))
+
+
+def _starts_after(done, after_s):
+    return [node for node, at_s in done.starts if after_s < at_s < done.span_s]
+
+
+@pytest.mark.slow
+def test_random_disk_pins_break_no_promise():
+    assert sum(play(draw_disk(seed)).disk_pins for seed in range(4))
+
+
+@pytest.mark.parametrize("cause", [PAUSE, DAMAGE], ids=["paused", "failing"])
+def test_the_chosen_node_has_only_the_disk_also_after_a_reload_and_a_boot(cause):
+    reload = Incident(15.0, "n1", Care.RELOAD, ("5",))
+    boot = Incident(20.0, "n1", Kind.CRASH, ("12",))
+    done = _play(cause, PIN, reload, boot, units=("web.service", "data.mount", "db.service"))
+    assert (done.disk_pins, done.replacements, done.complaints) == (1, 1, [])
+    assert _starts_after(done, 8.0) == ["n1", "n1"]
+
+
+def test_a_reload_does_not_mount_what_a_person_has_unmounted():
+    stop = Incident(12.0, "n1", Deed.STOP, ("data.mount",))
+    done = _play(PAUSE, PIN, stop, Incident(15.0, "n1", Care.RELOAD, ("5",)))
+    assert (done.replacements, _starts_after(done, 8.0)) == (1, ["n1"])
+
+
+def test_a_mount_that_fails_is_no_success():
+    done = _play(PAUSE, Incident(7.0, "n1", Deed.FAIL_STARTS, ("data.mount",)), PIN)
+    assert done.complaints[0].endswith("is pinned to n1, but data.mount is not up")
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        pytest.param([Incident(14.0, "n1", Care.UNPIN)], id="unpin"),
+        pytest.param([Incident(14.0, "n1", Repair.OLD_UNPIN)], id="an earlier version's unpin"),
+        pytest.param(
+            [Incident(12.0, "n1", Kind.CRASH, ("20",)), Incident(25.0, "n1", Act.UNBLOCK)], id="unblock"
+        ),
+    ],
+)
+def test_the_pause_outlasts_the_pin(end):
+    done = _play(PAUSE, PIN, *end, Incident(35.0, "n0", Repair.PIN))
+    assert (done.disk_pins, _starts_after(done, 8.0)) == (2, ["n1", "n0"])
+
+
+def test_resume_and_another_node_are_refused_under_the_pin():
+    done = _play(PAUSE, PIN, Incident(12.0, "n0", Repair.RESUME), Incident(13.0, "n0", Repair.PIN))
+    resume, pin = done.complaints
+    assert "was pinned during its pause" in resume
+    assert "is pinned to n1" in pin
+
+
+def test_an_earlier_supervisor_gets_no_request(monkeypatch):
+    shipped = Reporter.describe
+    monkeypatch.setattr(Reporter, "describe", lambda self, can_pin_disk=False, **rest: shipped(self, **rest))
+    done = _play(PAUSE, PIN)
+    assert done.complaints[0].endswith("its supervisor on n1 is of an earlier version")
+    assert not _starts_after(done, 4.0)
+
+
+def test_the_lock_alone_keeps_a_request_from_a_busy_disk(monkeypatch):
+    monkeypatch.setattr(pin_cases, "obstacle_to_request", lambda *_: None)
+    done = _play(PAUSE, PIN, stops_s=(20.0,))
+    assert (done.pins, _starts_after(done, 4.0)) == (0, [])
+
+
+def test_the_disk_of_a_dead_holder_is_free_after_its_lease():
+    done = _play(Incident(3.9, "n0", Kind.CRASH, ("40",)), PAUSE, PIN._replace(at_s=14.0))
+    assert (done.disk_pins, _starts_after(done, 4.0)) == (1, ["n1"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("after_s", [0.01, 0.02, 0.03, 0.05])
+def test_the_same_command_finishes_after_a_kill(after_s):
+    incidents = [PAUSE]
+    for command in (PIN, Incident(14.0, "n1", Care.UNPIN)):
+        kill = Incident(command.at_s + after_s, "n2", Repair.KILL)
+        incidents += [command, kill, command._replace(at_s=command.at_s + 1)]
+    done = _play(*incidents)
+    assert (done.disk_pins, done.complaints, done.stops) == (1, [], ["n0", "n1"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("after_s", [0.0, 0.006, 0.012, 0.018, 0.024, 0.03])
+def test_a_pause_that_loses_against_a_pin_stops_nothing(after_s):
+    unpin = Incident(12.0, "n0", Care.UNPIN)
+    done = _play(Incident(4.0, "n0", Care.PIN), PAUSE._replace(at_s=4.0 + after_s), unpin)
+    is_refused = any("neither moves nor stops" in text for text in done.complaints)
+    assert (done.pins, bool(done.stops)) == (1, not is_refused)
+
+
+def test_pin_all_waits_until_a_moving_service_is_up():
+    stall = Incident(5.9, "n1", Deed.STALL, ("3",))  # so the work lock is vacant for a while
+    transfer = Incident(6.0, "n2", Kind.TRANSFER, ("n1",))
+    done = _play(stall, transfer, Incident(8.0, "n2", Repair.PIN_ALL), habits=Habits(start_s=1.0))
+    assert (done.pins, done.disk_pins, done.complaints) == (1, 0, [])
+
+
+def test_pin_all_names_the_paused_service_that_it_leaves_alone():
+    done = _play(PAUSE, Incident(8.0, "n2", Repair.PIN_ALL))
+    assert done.complaints[0].endswith("is paused, and is not pinned")
+    assert not _starts_after(done, 4.0)
