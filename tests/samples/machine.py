@@ -284,12 +284,12 @@ class Host:
             text=True,
         )
 
-    def start(self, words: Sequence[str]) -> subprocess.Popen[str]:
+    def start(self, words: Sequence[str], stdin: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
         """Starts a program as a terminal would. It is the returned process's child, and leads a group."""
         return subprocess.Popen(
             self._in_folder(["setsid", "env", "--default-signal", *words]),
             env=self._env(),
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

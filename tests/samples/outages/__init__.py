@@ -8,6 +8,7 @@
 | `healing` | chooses the steps that bring all work back |
 | `stage` | sets the hosts up, and carries actions out |
 | `observer` | reads processes, mounts, addresses and files from outside |
+| `status_server` | runs `polity status` on a host, cheaply |
 | `contracts` | what each action promises, may stop and may change |
 | `judges` | compares all that |
 | `trial` | the order: act, wait, judge |

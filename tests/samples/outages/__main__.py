@@ -4,6 +4,7 @@ import argparse
 import secrets
 import sys
 import time
+from contextlib import closing
 
 from tests.samples.machine import Site, obstacle
 from tests.samples.outages.observer import Lookout
@@ -26,8 +27,8 @@ def main() -> int:
     name = args.replay.name if args.replay else f"seed {args.seed}"
     print(name, flush=True)
     start_s = time.monotonic()
-    with Site(len(NODES)) as site, Lookout(site) as lookout:
-        trial = Trial(Stage(site), lookout, args.record)
+    with Site(len(NODES)) as site, closing(Stage(site)) as stage, Lookout(site) as lookout:
+        trial = Trial(stage, lookout, args.record)
         try:
             if args.replay:
                 trial.replay(map(Step.from_json, args.replay))

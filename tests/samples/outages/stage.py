@@ -39,6 +39,7 @@ class Stage:
         self.site = site
         self._cut: set[str] = set()
         self._off: dict[str, Machine] = {}
+        self._status_servers: dict[str, subprocess.Popen] = {}
         set_up(site)
         for host in site.hosts:
             for unit in SERVICES:
@@ -53,6 +54,24 @@ class Stage:
             host.name: self._off.get(host.name) or machine_of(host)._replace(is_cut=host.name in self._cut)
             for host in self.site.hosts
         }
+
+    def close(self) -> None:
+        for server in self._status_servers.values():
+            server.communicate()
+
+    def status(self, node: str) -> tuple[int, str]:
+        """The exit code and the output of `polity status --json`."""
+        if node not in self._status_servers:
+            words = "/opt/polity/bin/python", "-m", "tests.samples.outages.status_server"
+            self._status_servers[node] = self.site[node].start(words, stdin=subprocess.PIPE)
+        server = self._status_servers[node]
+        print(file=server.stdin, flush=True)
+        output = ""
+        for line in server.stdout:
+            if line.strip("-\n").isdigit():
+                return int(line), output
+            output += line
+        raise AssertionError(f"the status server of {node} has ended: {output}")
 
     def logs(self) -> dict[str, str]:
         return {host.name: host.log() for host in self.site.hosts}
@@ -120,6 +139,8 @@ class Stage:
     def _pull_plug(self, host: Host) -> None:
         self._off[host.name] = machine_of(host)._replace(running={}, is_on=False)
         self._cut.discard(host.name)
+        if server := self._status_servers.pop(host.name, None):
+            server.communicate()
         self.site.pull_plug(host)
 
     def _boot(self, host: Host) -> None:

@@ -1,5 +1,8 @@
 """The random operator finds faults that are planted on real hosts."""
 
+import re
+from contextlib import closing
+
 import pytest
 
 from tests.samples.outages.draws import service_add
@@ -16,7 +19,8 @@ PLANTED = "/usr/local/sbin/polity"
 
 @pytest.fixture(scope="module")
 def stage(new_site):
-    return Stage(new_site())
+    with closing(Stage(new_site())) as made:
+        yield made
 
 
 @pytest.fixture
@@ -33,9 +37,12 @@ def trial(stage):
     stage.site["db3"].do("systemctl stop web")
 
 
-def plant(stage, verb, script):
-    for host in stage.site.hosts:
-        host.install(PLANTED, f'#!/bin/sh\n[ "$1" = {verb} ] || exec {REAL} "$@"\n{script}\n', mode=0o755)
+def falsify_status(monkeypatch, stage, pattern, replacement):
+    def status(node):
+        exit_code, output = Stage.status(stage, node)
+        return exit_code, re.sub(pattern, replacement, output)
+
+    monkeypatch.setattr(stage, "status", status)
 
 
 @pytest.mark.parametrize(
@@ -49,22 +56,20 @@ def plant(stage, verb, script):
     ],
 )
 def test_a_faulty_command_is_found(stage, trial, claim, node, script):
-    plant(stage, "pin", script)
+    stage.site[node].install(PLANTED, f"#!/bin/sh\n{script}\n", mode=0o755)
     with pytest.raises(Finding, match=claim):
         trial.take(Step((polity("pin", node, "web", role="web"),)))
 
 
-def test_a_status_with_the_wrong_holder_is_found(stage, trial):
-    plant(stage, "status", f"""{REAL} "$@" | sed 's/"holders": *."db1"/"holders": ["db2"/'""")
+def test_a_status_with_the_wrong_holder_is_found(stage, trial, monkeypatch):
+    falsify_status(monkeypatch, stage, r'"holders": ?\["db1"', '"holders": ["db2"')
     trial.patience_s = 1
     with pytest.raises(Finding, match="O5: status calls web running"):
         trial.take(Step((polity("clear", "db1", "web", role="web"),)))
 
 
-def test_a_hint_that_does_not_help_is_found(stage, trial):
-    plant(
-        stage, "status", f'json=$({REAL} "$@"); code=$?; echo "$json" | sed "s/systemctl start//"; exit $code'
-    )
+def test_a_hint_that_does_not_help_is_found(stage, trial, monkeypatch):
+    falsify_status(monkeypatch, stage, "systemctl start", "systemctl status")
     trial.take(Step((Action("stop", "db1", ("systemctl", "stop", "web"), "web"),)))
     trial.patience_s = 1
     with pytest.raises(Finding, match="O6: web runs nowhere"):

@@ -124,11 +124,11 @@ class Trial:
         """Asks the connected nodes in turn."""
         nodes = self.view._replace(machines=self._stage.machines()).connected
         node = nodes[next(self._turns) % len(nodes)]
-        done = self._stage.site[node].run("polity status --json")
-        _check(judges.tracebacks({f"status on {node}": done.stdout + done.stderr}))
-        status = json.loads(done.stdout or "{}")
+        exit_code, output = self._stage.status(node)
+        _check(judges.tracebacks({f"status on {node}": output}))
+        status = json.loads(next((line for line in output.splitlines() if line.startswith("{")), "{}"))
         self.view = View(
-            self._stage.machines(), status if status.get("work") else self.view.status, done.returncode
+            self._stage.machines(), status if status.get("work") else self.view.status, exit_code
         )
 
 
