@@ -33,6 +33,7 @@ class Interruption(Stop):
         """Whether a signal has arrived, even one that `listen` ignores."""
         self._harmless = harmless
         self._has_asked = False
+        self._is_repeatable = False
         self._on_slow: Callable[[], None] | None = None
         self._ignores_signals = False
 
@@ -59,8 +60,21 @@ class Interruption(Stop):
         self._has_asked = True
         self._ignores_signals = False
 
+    def end_at_once(self) -> None:
+        """Let a signal end the command wherever it is, because a repetition finishes the job.
+
+        Ctrl-C also ends a child such as `systemctl`, which the command must not take for a failed step.
+        """
+        self._is_repeatable = True
+        handle_stop_signals(self._on_signal)
+        if self.signal:
+            stop_timer()
+            raise Interrupted
+
     def message(self) -> str:
         """Return the error message for a command that raised `Interrupted`."""
+        if self._is_repeatable:
+            return "interrupted; run the same command again to finish it"
         if self._has_asked:
             return "interrupted while the Serf agent hangs; the operation may take effect"
         return "interrupted; no request was sent"
@@ -73,7 +87,7 @@ class Interruption(Stop):
             os._exit(128 + number)
         self.signal = number
         self.set()
-        if not self._has_asked:
+        if self._is_repeatable or not self._has_asked:
             raise Interrupted
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S)
 

@@ -24,8 +24,8 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.setup import admission, install
-from polity_cli.units.setup.outcome import await_outcome
+from polity_cli.units.setup import admission, health_trial, install, uninstall
+from polity_cli.units.setup.outcome import Outcome, await_outcome
 from polity_cli.units.setup.plan import Plan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
@@ -90,7 +90,8 @@ def add(
 
     Units that run already keep running, unless another node has the role: so begin on the node where they
     run. A second `add` replaces all options. Checks, times, the lease and addresses change without a stop. If
-    a change needs a restart, the command says so, also with --dry-run.
+    a change needs a restart, the command says so, also with --dry-run. Where the service is up, a new
+    --health-cmd runs once, and the line is refused if it fails. So give a new check to the holder first.
 
     A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
     hangs, or the end of what a Type=oneshot unit has started, except a container. Never use
@@ -105,14 +106,22 @@ def _carry_out(
     invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
 ) -> Answer:
     """Tie the members, or show what that would do. Raises PolityError."""
+    invocation.interruption.end_at_once()
     inspection.check_systemd(as_root=not dry_run)
-    tie, definition, states = admission.admit(definition, job.seats, dropped, invocation.settings.state_dir)
-    job = job._replace(role=definition.role)
-    line = Line.for_add(own_program(), job, definition, lasting_location(invocation.options.location))
-    _warn(definition, states, line.options)
-    session = _checked_session(invocation, tie, definition, is_optional=dry_run)
+    state_dir = invocation.settings.state_dir
     with nullcontext() if dry_run else layout.changing():
+        tie, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
+        job = job._replace(role=definition.role)
+        line = Line.for_add(own_program(), job, definition, lasting_location(invocation.options.location))
+        _warn(definition, states, line.options)
+        session = _checked_session(invocation, tie, definition, is_optional=dry_run)
+        if not dry_run:
+            uninstall.settle(tie, definition)
+            states = inspection.look(definition.units)
         plan = plan_for(tie, line.command, states, lambda: Adoption(job).obstacle(session) if session else "")
+        if session is not None and not dry_run and health_trial.is_due(tie, line, plan):
+            for warning in health_trial.run(session, tie, job, definition, plan):
+                terminal.say(f"warning: {warning}")
         invocation.close()
         changes = layout.plan(tie, layout.wanted_files(tie, line.command))
         data = {
@@ -120,6 +129,8 @@ def _carry_out(
             "role": job.role,
             "files": changes.paths,
             "interrupts": plan.interrupts,
+            "adopts": plan.way is Way.ADOPT,
+            "holds": plan.holds,
         }
         note = "\n".join(stop_times(tie, definition, job.bounds, states))
         if dry_run or session is None:
@@ -127,11 +138,15 @@ def _carry_out(
         if plan.running or plan.cause:
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
-        install.add(tie, definition, changes, plan.way)
+        install.add(tie, definition, changes, plan)
     for path in changes.written:
         terminal.say(f"wrote {path}")
     deadline = Deadline(invocation.options.timeout)
     outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
+    if plan.way is Way.ADOPT and outcome is Outcome.STANDING_BY:
+        data |= {"interrupts": True, "adopts": False}
+        stopped = ", ".join(plan.running)
+        terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
     if invocation.options.as_json:
         for sentence in note.splitlines():
             terminal.say(sentence)

@@ -31,6 +31,7 @@ def reload_services(role: str | None, as_json: bool) -> int:
     A supervisor that is too old to replace itself is restarted if it only stands by, unless you give ROLE.
     """
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
+        invocation.interruption.end_at_once()
         inspection.check_systemd(as_root=True)
         if role is None:
             return invocation.report(answer_of(list(reloading.reload_all())))
@@ -47,6 +48,8 @@ def answer_of(done: list[Reloaded]) -> Answer:
         rows.append({"role": role, "result": result, "why": why})
         if result is Result.REPLACED:
             lines.append(f"the supervisor of {role} runs the installed version")
+        elif result is Result.NOT_RUNNING:
+            lines.append(f"the supervisor of {role} does not run")
         if why:
             problems.append(f"the supervisor of {role} was not replaced: {why}")
     text = "\n".join(lines)

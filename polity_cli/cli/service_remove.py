@@ -1,6 +1,7 @@
 """`polity service remove`."""
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 
 import click
 
@@ -13,10 +14,9 @@ from polity_cli.cli.service_options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
 from polity_cli.units.definition import Definition
-from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.guards import inspection, layout
-from polity_cli.units.setup import install
-from polity_cli.units.tie import Tie
+from polity_cli.units.setup import uninstall
+from polity_cli.units.setup.supervisor_state import state_of
 
 
 @click.command(
@@ -37,39 +37,48 @@ from polity_cli.units.tie import Tie
 def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
     """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
 
-    UNIT is any member, or the role. The units stay stopped. If one is enabled, the next boot starts it with
-    the mounts that it needs, whichever node holds the role.
+    UNIT is any member, or the role; all members go. They stay stopped. If one is enabled, the next boot
+    starts it with the mounts that it needs, whichever node holds the role.
 
     If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
+        invocation.interruption.end_at_once()
+        uninstall.find(unit, as_root=not dry_run)  # its errors say more than that of the lock
+        with nullcontext() if dry_run else layout.changing():
+            answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
         return invocation.report(answer)
 
 
 def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
     """Untie the members, or show what that would do. Raises PolityError."""
-    tie, name = install.find_tie(name, as_root=not dry_run)
-    definition = tie.definition()
-    options = options_in(tie.options())
-    changes = layout.plan(tie, {})
+    target, name = uninstall.find(name, as_root=not dry_run)
+    if target is None:
+        untied = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
+        return Answer(untied, f"{name} has no role here")
+    definition = target.definition
+    options = options_in(target.line.options)
+    changes = layout.plan(target.tie, {})
     data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
-    if not changes.paths:
-        return Answer({"outcome": "not_tied", **data}, f"{name} has no role here")
+    state_of(target.tie).check_unpinned()
     if keeps_running:
-        install.check_can_let_go(tie)
+        uninstall.check_can_let_go(target)
         invocation.settings = Location(*map(options.get, Location._fields)).settings()
-        install.check_last_node(invocation.connect(), definition.role, invocation.deadline)
+        invocation.restart_clock()
+        uninstall.check_last_node(invocation.connect(), definition.role, invocation.deadline)
         invocation.close()
     if dry_run:
         state = "running" if keeps_running else "stopped"
         return service_add.preview(data, changes, [f"would leave {definition.text} {state}"])
-    with layout.changing():
-        install.remove(tie, layout.plan(tie, {}), keeps_running=keeps_running)
-    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(tie, definition))
+    uninstall.remove(target, keeps_running=keeps_running)
+    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(definition))
     if options:  # otherwise only drop-ins were left, and the role is a guess
+        if not uninstall.free_locks(target):
+            unblock = f"polity service unblock {shell_word(definition.role)}"
+            sentences.insert(1, f"The voters may not know that, and wait for this node: see `{unblock}`.")
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
+    uninstall.delete_tombstone(target.tie)
     return Answer({"outcome": "removed", **data}, " ".join(sentences))
 
 
@@ -81,15 +90,12 @@ def _after_letting_go(definition: Definition) -> Iterator[str]:
         yield f"After the next boot, polity will not bring back {', '.join(lost)}."
 
 
-def _after_stop(tie: Tie, definition: Definition) -> Iterator[str]:
+def _after_stop(definition: Definition) -> Iterator[str]:
     yield f"{definition.text} is stopped, and has no role on this node any more."
     for unit, state in inspection.find(definition.units).items():
         if state["UnitFileState"] == "enabled":
             yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
             yield f"To prevent that: `systemctl disable {shell_word(unit)}`."
-    if definition.fence in [name for name, fence in fences_of(tie).items() if not fence.lapses]:
-        unblock = f"polity service unblock {shell_word(definition.role)}"
-        yield f"If this node had no quorum just now, the role may wait for it: see `{unblock}`."
     for unit in definition.mounts:
         yield f"Any unit that needs {unit} now mounts it, even if another node has the disk."
         yield "To prevent that, remove the mount from /etc/fstab, or delete its unit."

@@ -23,6 +23,7 @@ def upgrade() -> int:
     It replaces the supervisors as `polity service reload` does, and then restarts the agent.
     """
     with open_invocation("upgrade", Options()) as invocation:
+        invocation.interruption.end_at_once()
         inspection.check_systemd(as_root=True)
         # In this order, the longer leases of the replacements also cover the agent's restart.
         done = list(reloading.reload_all())

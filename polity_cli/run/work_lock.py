@@ -100,7 +100,7 @@ class WorkLock:
                 session.recall(name, term=own.term, reason=WORK_GONE, deadline=_soon())
             outcome = session.elect(name, mark=disk_pins.mark_after(request), reason=reason, deadline=_soon())
             if session.tenure_of(seat, deadline=_soon()).term != request.term:
-                self._free(session, name, WORK_GONE)
+                free(session, name, WORK_GONE)
                 return False
         return outcome.verdict is Verdict.WON
 
@@ -139,7 +139,7 @@ class WorkLock:
                 session.note_end(name, term, held.electorate.polity)
             check_given_back(session, name, outcome)
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
-                self._free(session, name, reason)  # a pin has come too late
+                free(session, name, reason)  # a pin has come too late
 
     def clear(self, reason: str = WORK_GONE) -> str | None:
         """Free each lock that this node has, or may still win. No work may be here. Raises PolityError.
@@ -153,16 +153,8 @@ class WorkLock:
                 if tenure.is_pinned and tenure.holder == session.node:
                     pinned = name
                 else:
-                    self._free(session, name, reason)
+                    free(session, name, reason)
         return pinned
-
-    def _free(self, session: Session, name: str, reason: str) -> None:
-        """Recall a lock without a release: this node may have been waiting for the work of another node."""
-        outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
-        check_given_back(session, name, outcome)
-        if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
-            logger.debug("%s: has freed it, because this node had it without work: %s", name, reason)
-            session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
     @contextmanager
     def _session(self, stop: Stop) -> Iterator[Session]:
@@ -218,6 +210,15 @@ class WorkLock:
             return None
         logger.debug("%s: may work under it, because a quorum has its lease, and shows %s", name, current)
         return held
+
+
+def free(session: Session, name: str, reason: str) -> None:
+    """Recall a lock without a release: this node may have been waiting for the work of another node."""
+    outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
+    check_given_back(session, name, outcome)
+    if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
+        logger.debug("%s: has freed it, because this node had it without work: %s", name, reason)
+        session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:

@@ -64,6 +64,11 @@ class Definition(NamedTuple):
     def members(self) -> tuple[str, ...]:
         return *self.addresses, *self.units
 
+    def has_any_of(self, *members: str) -> bool:
+        """Return whether one of these units or addresses is a member. An address may have any prefix."""
+        own = {member.partition("/")[0] for member in self.members}
+        return any(member.partition("/")[0] in own for member in members)
+
     @property
     def text(self) -> str:
         return ", ".join(self.members)

@@ -13,7 +13,7 @@
 import os
 import re
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
@@ -25,6 +25,8 @@ from polity_cli.units.definition import Definition
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
 """In the order of the fields of `HealthCheck`."""
 _SUPERVISOR = "polity-service@"
+_TOMBSTONE = ".polity-gone@"
+"""systemd ignores hidden files."""
 _LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
 _OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
 _HEALTH = HealthCheck("")
@@ -144,7 +146,10 @@ class Line(NamedTuple):
 
 
 class Tie(NamedTuple):
-    """The names and paths of a tie. `unit` is what follows the @ in the name of its supervisor."""
+    """The names and paths of a tie. `unit` is what follows the @ in the name of its supervisor.
+
+    That name never changes, so it need not be a member's. A tie is known by its role and its present members.
+    """
 
     unit: str
 
@@ -155,16 +160,31 @@ class Tie(NamedTuple):
 
     @staticmethod
     def named_after(definition: Definition) -> "Tie":
-        """Return a new tie, named after its last service, or else its last mount or its first address."""
+        """Return the tie with the name of the last service, or else the last mount or the first address."""
         units = definition.services or definition.mounts
         return Tie.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
+    def new_for(definition: Definition) -> "Tie":
+        """Like `named_after`, but with a number if another tie has that name from a former member."""
+        taken = Tie.all()
+        tie = plain = Tie.named_after(definition)
+        number = 1
+        while tie in taken:
+            number += 1
+            ending = f"-{number}.service"
+            tie = Tie(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
+        return tie
+
+    @staticmethod
     def all() -> list["Tie"]:
         """Return the ties of this machine."""
-        names = sorted(os.listdir(FOLDER)) if os.path.isdir(FOLDER) else []
-        own = (name for name in names if name.startswith(_SUPERVISOR) and name.endswith(".service"))
-        return [Tie(name.removeprefix(_SUPERVISOR)) for name in own]
+        return _ties_with_file(_SUPERVISOR)
+
+    @staticmethod
+    def half_removed() -> list["Tie"]:
+        """Return the ties that have a tombstone."""
+        return _ties_with_file(_TOMBSTONE)
 
     @property
     def stem(self) -> str:
@@ -177,6 +197,11 @@ class Tie(NamedTuple):
     @property
     def supervisor_file(self) -> str:
         return f"{FOLDER}/{self.supervisor}"
+
+    @property
+    def tombstone(self) -> str:
+        """The file that keeps the supervisor's command until `polity service remove` has finished."""
+        return f"{FOLDER}/{_TOMBSTONE}{self.unit}"
 
     @property
     def runtime_folder(self) -> str:
@@ -246,9 +271,10 @@ def tie_of_role(role: str) -> Tie | None:
 
 def ties_with(*members: str) -> list[Tie]:
     """Find the ties of this machine that have any of these units or addresses."""
-    wanted = _without_prefixes(members)
-    return [tie for tie in Tie.all() if wanted & _without_prefixes(tie.definition().members)]
+    return [tie for tie in Tie.all() if tie.definition().has_any_of(*members)]
 
 
-def _without_prefixes(members: Iterable[str]) -> set[str]:
-    return {member.partition("/")[0] for member in members}
+def _ties_with_file(prefix: str) -> list[Tie]:
+    names = sorted(os.listdir(FOLDER)) if os.path.isdir(FOLDER) else []
+    own = (name for name in names if name.startswith(prefix) and name.endswith(".service"))
+    return [Tie(name.removeprefix(prefix)) for name in own]

@@ -502,6 +502,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("role", "text", ""),
         *_UNIT,
         Key("interrupts", "yes/no", "whether the line stops members that run on this node"),
+        Key("adopts", "yes/no", "whether members that ran here without a role keep running under it"),
+        Key("holds", "yes/no", "whether this node ran the members under their role before the command"),
     ),
     "service reload": (Key("outcome", "reloaded|incomplete"), Key("supervisors", "[supervisor]")),
     "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT, _RETIRED),

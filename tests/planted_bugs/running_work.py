@@ -7,7 +7,7 @@ from polity_cli.maintenance import pin, pin_cases
 from polity_cli.run import disk_pins, pins, work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.holder import Holder
-from polity_cli.run.work_lock import WorkLock
+from polity_cli.run.work_lock import WorkLock, free
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.custody import Custody
@@ -174,7 +174,7 @@ def pinned_work_follows_its_role(patch):
 def a_boot_ends_the_pin(patch):
     def clear(self, reason):
         with self._client.session() as session, session.changing_work_locks():
-            self._free(session, self._names[0], reason)
+            free(session, self._names[0], reason)
 
     patch.setattr(WorkLock, "clear", clear)
 

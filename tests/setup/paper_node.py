@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.cli.group import cli
+from polity_cli.cli.interruption import Interruption
 from polity_cli.cli.invocation import Invocation
 from polity_cli.errors import SerfError
 from polity_cli.jobs import install, on_calendar
@@ -22,7 +23,7 @@ from polity_cli.units import tie
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
 from polity_cli.units.members import cgroup
-from polity_cli.units.setup import address_conflicts
+from polity_cli.units.setup import address_conflicts, supervisor_state
 from polity_cli.wire.report import described
 
 
@@ -107,6 +108,8 @@ def paper_node(root: Path):
         patch.setattr(on_calendar, "_lines_for_clock_changes", lambda *_: [])  # they take long to find
         patch.setattr(os, "fsync", lambda _: None)
         patch.setattr(Invocation, "connect", refuse)
+        patch.setattr(supervisor_state, "session_for", refuse)
+        patch.setattr(Interruption, "end_at_once", lambda _: None)  # the signals stay with pytest
         patch.setattr(layout, "plan", noting(layout.plan))
         patch.setattr(install, "plan", noting(install.plan))
         yield node

@@ -127,6 +127,7 @@ def test_the_words_of_an_earlier_release_become_a_record(unit, record):
     [
         (Pin("db1"), Mode.RUNNING, True),
         (Pin("db1"), Mode.UNFIT, True),
+        (Pin("db1"), Mode.ENDED, True),
         (None, Mode.PINNED, False),
         (SerfError("Serf is down"), Mode.PINNED, True),
         (SerfError("Serf is down"), Mode.RUNNING, False),
@@ -135,4 +136,4 @@ def test_the_words_of_an_earlier_release_become_a_record(unit, record):
 def test_the_record_tells_of_a_pin_only_if_the_voters_cannot(monkeypatch, voters, mode, is_refused):
     monkeypatch.setattr(supervisor_state, "_pin_to_this_node", Mock(side_effect=[voters]))
     with pytest.raises(Pinned) if is_refused else nullcontext():
-        SupervisorState(True, Record(mode), LINE).check_unpinned()
+        SupervisorState(mode is not Mode.ENDED, Record(mode), LINE).check_unpinned()

@@ -57,8 +57,41 @@ class Checker:
         os.close(self.results)
 
 
+def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
+    """Run the check in / with only these variables. Returns why it has failed, or "". Raises OSError."""
+    results, theirs = os.pipe()
+    with open(results, "rb") as answers:
+        try:
+            pid = fork(partial(_serve_once, check, environment, theirs), {theirs}, drop=results)
+        finally:
+            os.close(theirs)
+        answer = answers.readline().decode()
+    with suppress(ChildProcessError):  # SIGCHLD may be ignored
+        os.waitpid(pid, 0)
+    return answer.removesuffix("\n") if answer else "the checker was killed"
+
+
 def _serve(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
     """Run the check at its interval until the runner is gone. This is the checker's process."""
+    _prepare(environment, mask)
+    runner = select.poll()
+    runner.register(results, 0)  # a pipe without a reader reports an error
+    with suppress(BrokenPipeError):
+        while not runner.poll(ceil(check.interval_s * 1000)):
+            _run_and_report(check, results)
+    os._exit(0)
+
+
+def _serve_once(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
+    os.environ.clear()
+    os.chdir("/")
+    _prepare(environment, mask)
+    with suppress(BrokenPipeError):
+        _run_and_report(check, results)
+    os._exit(0)
+
+
+def _prepare(environment: Mapping[str, str], mask: Mask) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
     for number in STOP_SIGNALS:  # systemd may send them to all processes of a unit
         signal.signal(number, signal.SIG_IGN)
@@ -66,16 +99,14 @@ def _serve(check: HealthCheck, environment: Mapping[str, str], results: int, mas
     os.environ.update(environment)
     processes.adopt_orphans()
     _redirect(os.open(os.devnull, os.O_RDWR), 0, 1, 2)
-    runner = select.poll()
-    runner.register(results, 0)  # a pipe without a reader reports an error
-    with suppress(BrokenPipeError):
-        while not runner.poll(ceil(check.interval_s * 1000)):
-            try:
-                failure = _run(check, results)
-            except OSError as error:
-                failure = f"the check cannot be started: {error.strerror}"
-            os.write(results, f"{failure}\n".encode())
-    os._exit(0)
+
+
+def _run_and_report(check: HealthCheck, results: int) -> None:
+    try:
+        failure = _run(check, results)
+    except OSError as error:
+        failure = f"the check cannot be started: {error.strerror}"
+    os.write(results, f"{failure}\n".encode())
 
 
 def _run(check: HealthCheck, results: int) -> str:

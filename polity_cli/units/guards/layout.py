@@ -90,12 +90,17 @@ def plan(tie: Tie, wanted: Mapping[str, str]) -> Changes:
     return Changes(written, deleted)
 
 
-def _present_files(tie: Tie) -> list[str]:
+def drop_ins_of(tie: Tie) -> list[str]:
+    """Return the paths of the drop-ins that this machine has for the tie."""
     paths = []
     for folder in (LASTING_FOLDER, systemd.FOLDER):
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
         paths += [path for path in drop_ins if tie.permit in read(path)]
-    paths.append(tie.supervisor_file)
+    return paths
+
+
+def _present_files(tie: Tie) -> list[str]:
+    paths = [*drop_ins_of(tie), tie.supervisor_file]
     used_by_others = {other.definition().fence for other in Tie.all() if other != tie}
     for name, fence in fences_of(tie).items():
         if name not in used_by_others:

@@ -25,6 +25,7 @@ from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.setup import address_conflicts, rivals
+from polity_cli.units.setup.supervisor_state import lines_in_force
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
 _LOOK_S = 0.1
@@ -66,6 +67,7 @@ def admit(definition: Definition, seats: int, dropped: Collection[str], state_di
     definition = definition._replace(units=tuple(states))
     check_node(definition, states, state_dir)
     tie, definition = choose_tie(definition, dropped)
+    _check_no_unfinished_drop(tie, definition)
     check_fence(tie, definition)
     check_unreserved(definition.role)
     check_seats(definition.role, seats)
@@ -143,7 +145,7 @@ def _check_addresses(definition: Definition) -> None:
 def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[Tie, Definition]:
     """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
 
-    A tie keeps its name when it gets further members. Its role depends on the line alone. The line may
+    A tie keeps its name when its members change. Its role depends on the line alone. The line may
     leave out only those of its units that are `dropped`.
     """
     for unit in dropped:
@@ -153,18 +155,39 @@ def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[T
     if has_default_role:
         definition = definition._replace(role=Tie.named_after(definition).stem.removesuffix(".mount"))
     known = ties_with(*definition.members)
-    tie = known[0] if known else Tie.named_after(definition)
-    if len(known) > 1:
-        raise _taken(known[1])
-    if not known and tie in Tie.all():
-        raise _taken(tie)
     of_role = tie_of_role(definition.role)
-    if of_role is not None and of_role != tie:
-        raise _taken(of_role)
-    if known:
-        _check_no_unit_forgotten(tie.definition(), definition, dropped)
-        _check_role_kept(tie.definition(), definition, has_default_role=has_default_role)
+    if of_role is not None and of_role not in known:
+        if known or not _replaces_all(of_role.definition(), definition, dropped):
+            raise _taken(of_role)
+        known = [of_role]
+    if not known:
+        return Tie.new_for(definition), definition
+    tie = of_role or known[0]
+    for other in known:
+        if other != tie:
+            raise _taken(other)
+    _check_no_unit_forgotten(tie.definition(), definition, dropped)
+    _check_role_kept(tie.definition(), definition, has_default_role=has_default_role)
     return tie, definition
+
+
+def _replaces_all(before: Definition, after: Definition, dropped: Collection[str]) -> bool:
+    """Return whether a line that keeps no member of its role is meant to replace them."""
+    if before.units:
+        return all(unit in dropped for unit in before.units)
+    return bool(after.addresses)
+
+
+def _check_no_unfinished_drop(tie: Tie, definition: Definition) -> None:
+    """Raise BadInput if another supervisor still runs a member that its file has no more."""
+    others = [other for other in Tie.all() if other != tie]
+    for other, line in lines_in_force(others).items():
+        running = line.definition(default_role=other.stem)
+        if running.has_any_of(*definition.members):
+            raise BadInput(
+                f"{running.text} still has the role {running.role}, whose change has not finished",
+                hint=f"first repeat the latest `polity service add` for {running.role}",
+            )
 
 
 def _taken(other: Tie) -> BadInput:
@@ -172,7 +195,7 @@ def _taken(other: Tie) -> BadInput:
     return BadInput(
         f"{definition.text} has the role {definition.role} already",
         hint="name all units and addresses of a role in one `polity service add`. Each can have "
-        "only one role; `polity service remove` stops it here and frees it from its role",
+        "only one role. To take a service out of its group, give that group's line with --drop",
     )
 
 

@@ -1,11 +1,12 @@
 """Chooses how a line of `polity service add` comes into force. `install.py` carries that out."""
 
-import os
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
 from polity_cli.system.systemd import State, is_down
+from polity_cli.units.definition import Definition
+from polity_cli.units.guards import inspection, layout
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
 from polity_cli.units.supervisor import adoption, line_change
@@ -43,25 +44,37 @@ def plan_for(
 ) -> Plan:
     """Choose the way that stops the least. Raises PolityError."""
     line = Line.of(command)
-    addresses = map(Address, line.values("ip"))
-    running = [str(address) for address in addresses if address.present()]
-    running += [unit for unit, state in states.items() if not is_down(state)]
+    running = _running(line.values("ip"), states)
     supervisor = state_of(tie)
-    if supervisor.is_active:
+    if supervisor.is_active and not supervisor.has_let_go:
         return _plan_change(tie, supervisor, line, running)
+    if line_change.new_identity(supervisor.line, line) or line_change.restart_cause(supervisor.line, line):
+        supervisor.check_unpinned()
     if not running:
         return Plan(Way.START, running)
     is_whole = not any(map(is_down, states.values()))
-    if os.path.exists(tie.supervisor_file) and not is_whole:
+    if layout.drop_ins_of(tie) and not is_whole:
         return Plan(Way.START, running, "an earlier supervisor has left it behind")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
     return Plan(Way.START if cause else Way.ADOPT, running, cause)
 
 
+def runs_unguarded(tie: Tie, definition: Definition) -> bool:
+    """Return whether members run without drop-ins, as amid an adoption or `remove --keep-running`."""
+    if layout.drop_ins_of(tie):
+        return False
+    return bool(_running(definition.addresses, inspection.look(definition.units)))
+
+
+def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]:
+    present = [str(address) for address in map(Address, addresses) if address.present()]
+    return present + [unit for unit, state in states.items() if not is_down(state)]
+
+
 def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> Plan:
     old = supervisor.line
     if old == line == Line.of(tie.command()):
-        return Plan(Way.KEEP, running)
+        return Plan(Way.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
     if cause := _why_renew(supervisor, line):
         way = Way.RENEW

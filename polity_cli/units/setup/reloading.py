@@ -10,10 +10,11 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
-from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.supervisor import control
+from polity_cli.units.setup.plan import runs_unguarded
+from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
+from polity_cli.units.supervisor import control, line_change
 from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import Line, Tie
 
 LIMIT_S = 180.0
 """A new line may need a restart, and systemd gives a stop 90 s by default."""
@@ -37,6 +38,7 @@ def reload_all() -> Iterator[Reloaded]:
     with layout.changing():
         needrestart.exempt_units()
         precedence_units.install()
+        systemd.systemctl("daemon-reload")  # an interrupted run may have written files
         watchdog.renew_owner()
         for tie in Tie.all():
             try:
@@ -60,7 +62,7 @@ def reload_one(tie: Tie) -> Reloaded:
         return _reload(tie, may_restart_idle=False)
 
 
-def replace(tie: Tie) -> str:
+def _replace(tie: Tie) -> str:
     """Have a supervisor execute the command in its file. Returns why it has not, or ""."""
     try:
         return control.order(tie, Verb.RELOAD, Deadline(LIMIT_S))
@@ -69,10 +71,20 @@ def replace(tie: Tie) -> str:
 
 
 def _refresh_files(tie: Tie) -> None:
+    if runs_unguarded(tie, tie.definition()) and not state_of(tie).is_active:
+        return  # systemd would stop a service that gets bound to an inactive supervisor
     changes = layout.plan(tie, layout.wanted_files(tie, tie.command()))
     if changes.paths:
         apply(changes)
         systemd.systemctl("daemon-reload")
+
+
+def _why_work_would_stop(tie: Tie, supervisor: SupervisorState) -> str:
+    written = Line.of(tie.command())
+    if not (supervisor.holds and written.program):
+        return ""
+    cause = line_change.restart_cause(supervisor.line, written)
+    return cause or line_change.lost_seat(supervisor.seat, written)
 
 
 def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
@@ -81,8 +93,11 @@ def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
         return Reloaded(tie, Result.NOT_RUNNING)
     if supervisor.left:
         return Reloaded(tie, Result.FAILED, f"it is blocked: {supervisor.left}")
+    if cause := _why_work_would_stop(tie, supervisor):
+        why = f"a `polity service add` has not finished, and needs a restart, because {cause}. Repeat it"
+        return Reloaded(tie, Result.FAILED, why)
     if supervisor.takes_orders:
-        error = replace(tie)
+        error = _replace(tie)
         return Reloaded(tie, Result.FAILED if error else Result.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):
         return Reloaded(tie, Result.TOO_OLD, "its version cannot replace itself")

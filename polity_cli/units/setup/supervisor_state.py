@@ -1,11 +1,13 @@
 """What a command can learn of a supervisor on its own machine, whichever version that supervisor has."""
 
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from time import sleep
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.client.seats import seat_names
+from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError, Unfit
@@ -70,7 +72,7 @@ class SupervisorState(NamedTuple):
     def check_unpinned(self) -> None:
         """Raise Pinned if the voters have pinned the work here. Without a quorum, the record decides."""
         role = self.line.value("role")
-        if role is None or not self.is_active:
+        if role is None:
             return
         try:
             pin = _pin_to_this_node(role, self.line)
@@ -123,6 +125,12 @@ def _record_after_end(tie: Tie, unit: State) -> Record:
     return Record(Mode.ENDED)
 
 
+def lines_in_force(ties: Sequence[Tie]) -> dict[Tie, Line]:
+    """Return the line of each supervisor, without waiting for any. Raises Unfit."""
+    units = systemd.show([tie.supervisor for tie in ties], ["MainPID"])
+    return {tie: _line_of(tie, unit) for tie, unit in zip(ties, units, strict=True)}
+
+
 def _line_of(tie: Tie, unit: State) -> Line:
     """Read the process's arguments. Its program is that of the file, because Python puts itself in front."""
     written = Line.of(tie.command())
@@ -132,15 +140,22 @@ def _line_of(tie: Tie, unit: State) -> Line:
 
 def _pin_to_this_node(role: str, line: Line) -> pins.Pin | None:
     """Ask the voters of the supervisor with this line about each of its seats. Raises PolityError."""
+    with session_for(line) as session:
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        for seat in seat_names(session, role, int(line.value("max") or 1), deadline):
+            pin = pins.pin_of(session, seat, deadline)
+            if pin is not None and pin.node == session.node:
+                return pin
+    return None
+
+
+@contextmanager
+def session_for(line: Line) -> Iterator[Session]:
+    """Connect to the voters of the supervisor with this line. Raises PolityError."""
     with closing(Client(_settings_of(line))) as client:
         client.avoid_hung_disk(HUNG_S)
-        deadline = Deadline(QUERY_TIMEOUT_S)
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:
-            for seat in seat_names(session, role, int(line.value("max") or 1), deadline):
-                pin = pins.pin_of(session, seat, deadline)
-                if pin is not None and pin.node == session.node:
-                    return pin
-    return None
+            yield session
 
 
 def _settings_of(line: Line) -> Settings:

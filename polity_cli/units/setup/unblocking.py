@@ -50,11 +50,21 @@ def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
         raise OutcomeUnknown(f"{role} may not be back in its pause, and stays blocked", hint="run this again")
 
 
+def _free_lock(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
+    """Follow the lock through later terms on the same node, such as that of an `unpin` at the same time."""
+    lock = block.lock
+    while lock is not None and lock.holder == block.node:
+        if disk_pins.suspends_pause(lock):
+            _restore_pause(session, role, deadline)
+        if work_lock.unblock(session, lock_of(role), lock, deadline):
+            return True
+        lock = work_lock.blocking(session, role, deadline)
+    return False
+
+
 def lift(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
     """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
-    if block.lock is not None and disk_pins.suspends_pause(block.lock):
-        _restore_pause(session, role, deadline)
-    is_done = block.lock is not None and work_lock.unblock(session, lock_of(role), block.lock, deadline)
+    is_done = _free_lock(session, role, block, deadline)
     if block.tie is None or block.node != session.node:
         return is_done
     inspection.check_systemd(as_root=not is_done)

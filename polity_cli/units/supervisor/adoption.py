@@ -6,8 +6,8 @@ caches are stale, so the members stop as on any standby.
 """
 
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.seats import seat_names
@@ -18,10 +18,10 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.work_lock import node_with_work
-from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State, is_down
+from polity_cli.system.unit_files import Changes, apply
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import AdoptionFacts, Lease
 from polity_cli.units.tie import Tie
@@ -103,15 +103,9 @@ def gap_in(states: Mapping[str, State]) -> str:
     return ""
 
 
-@contextmanager
-def asking(tie: Tie) -> Iterator[None]:
-    """Have the supervisor that starts within this block adopt its members. Raises OSError."""
-    os.makedirs(os.path.dirname(_request_file(tie)), exist_ok=True)
-    files.replace(_request_file(tie), b"", 0o600)
-    try:
-        yield
-    finally:
-        take_request(tie)
+def request(tie: Tie) -> None:
+    """Have the next supervisor adopt its members, even if this process ends before that. Raises Unfit."""
+    apply(Changes({_request_file(tie): ""}, []))
 
 
 def take_request(tie: Tie) -> bool:

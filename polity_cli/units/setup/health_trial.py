@@ -1,0 +1,80 @@
+"""Tries a new health check on the running work, before a supervisor would stop that work for it."""
+
+import re
+
+from polity_cli.client.seats import seat_names
+from polity_cli.client.session import Session
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.process.checker import check_once
+from polity_cli.system import precedence, systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.unit_files import read
+from polity_cli.units.definition import Definition
+from polity_cli.units.setup.plan import Plan, Way
+from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.units.tie import Line, Tie
+
+_DECISIVE_OPTIONS = ("health-cmd", "health-timeout")
+_CANNOT_RUN = re.compile(r"the check ended with 12[67]\b")
+"""The shell's exit codes for a program that is not executable, or missing."""
+_NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
+
+
+def is_due(tie: Tie, line: Line, plan: Plan) -> bool:
+    """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
+    if line.value("health-cmd") is None:
+        return False
+    if not plan.holds:
+        return plan.way is Way.ADOPT
+    old = state_of(tie).line
+    if all(old.value(name) == line.value(name) for name in _DECISIVE_OPTIONS):
+        return False
+    units = systemd.show(old.units, ["ActiveState"])
+    return all(unit["ActiveState"] in ("active", "reloading") for unit in units)
+
+
+def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: Plan) -> list[str]:
+    """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
+
+    An adoption of only some members gets a warning, because the check may ask one of the others.
+    """
+    assert job.health is not None
+    environment = _environment_of_unit(tie) | _role_variables(session, tie, job)
+    try:
+        failure = check_once(job.health, environment)
+    except OSError as error:
+        raise Unfit(f"cannot try the health check: {error.strerror}", hint="run this command again") from None
+    if not failure:
+        return []
+    hint = "correct the check. It runs as root, in /, and with systemd's PATH instead of your environment"
+    running = {member.partition("/")[0] for member in plan.running}
+    missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
+    if missing and not _CANNOT_RUN.match(failure):
+        if plan.way is Way.ADOPT:
+            return [f"{failure}. Unless it passes once {missing} is there, polity will stop the service"]
+        hint += f". If it needs {missing}, first give this line without its health check"
+    raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
+
+
+def _role_variables(session: Session, tie: Tie, job: Job) -> dict[str, str]:
+    """Return what the supervisor tells a check about its role. Raises PolityError."""
+    seat = state_of(tie).seat
+    deadline = Deadline(QUERY_TIMEOUT_S)
+    name = seat_names(session, job.role, seat, deadline)[-1]
+    tenure = session.tenure_of(name, deadline=deadline)
+    return {
+        "POLITY_ROLE": name,
+        "POLITY_NODE": session.node,
+        "POLITY_TERM": str(tenure.term + 1 if tenure.is_vacant else tenure.term),
+        "POLITY_SEAT": str(seat),
+    }
+
+
+def _environment_of_unit(tie: Tie) -> dict[str, str]:
+    """Return the variables that systemd has given to the supervisor, or else those that each unit gets."""
+    (unit,) = systemd.show([tie.supervisor], ["MainPID"])
+    entries = read(f"/proc/{unit['MainPID']}/environ").split("\0")[:-1]
+    entries = entries or systemd.systemctl("show-environment").splitlines()
+    pairs = (entry.partition("=") for entry in entries)
+    return {name: value for name, _, value in pairs if name not in _NOT_FOR_CHECKS}

@@ -1,0 +1,131 @@
+"""Stops a supervisor, its members and its fence for `add` and `remove`, and clears what they leave."""
+
+import os
+import shutil
+from contextlib import closing, suppress
+from functools import partial
+from glob import escape, glob
+from time import sleep
+
+from polity_cli.errors import Pinned, Unfit
+from polity_cli.run import reasons
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread
+from polity_cli.units.fences.registry import fences_of
+from polity_cli.units.members.members import Members
+from polity_cli.units.members.removal import BLOCKED_S, Removal
+from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_error, state_of
+from polity_cli.units.supervisor import control
+from polity_cli.units.tie import Tie
+
+_RETURN_S = 30.0
+"""Enough for a new supervisor to win its role and to mount the disks."""
+_RETRY_S = 0.5
+
+
+def is_active(unit: str) -> bool:
+    return not systemd.is_down(systemd.show([unit], ["ActiveState"])[0])
+
+
+def stop_supervisor(tie: Tie, cause: str) -> None:
+    """Stop it with its members. Raises Pinned, Unfit.
+
+    If a member stays, or a pin has come meanwhile, the supervisor starts again to answer for the work lock.
+    """
+    members = Members(tie, tie.definition())
+    before = state_of(tie)
+    before.check_unblocked()
+    running = [unit for unit in members.definition.units if is_active(unit)]
+    control.note_stop_cause(tie, cause)
+    stopping = run_in_thread("polity stop", partial(_stop_unit, tie))
+    Stop().wait(members.definition.patience_s, until=stopping)
+    if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
+        control.note_stop_cause(tie, f"{cause}; {reasons.WORK_KILLED}")
+        members.look()
+        members.kill()
+    stopping.result()
+    just_left = state_of(tie).left if before.is_active else ""  # an earlier block may be over
+    if left := just_left or end_members(members):
+        systemd.systemctl("start", "--", tie.supervisor)
+        raise blocked_error(left)
+    for fence in fences_of(tie).values():  # a supervisor that was killed has left its fence armed
+        fence.disarm()
+    if before.is_active:
+        _give_way_to_pin(tie, before, running)
+
+
+def _give_way_to_pin(tie: Tie, supervisor: SupervisorState, stopped: list[str]) -> None:
+    try:
+        supervisor.check_unpinned()
+    except Pinned as error:
+        systemd.systemctl("start", "--", tie.supervisor)
+        if not stopped:
+            raise
+        result = "was restarted" if _start_again(stopped) else "is down until the pin ends"
+        late = f"But the pin came when the stop had begun, so the service {result}"
+        raise Pinned(f"{error}. {late}", hint=error.hint) from None
+
+
+def _start_again(units: list[str]) -> bool:
+    """Start pinned units, which a supervisor leaves to a person. Returns whether all of them run."""
+    patience = Deadline(_RETURN_S)
+    with suppress(Unfit):
+        while patience.left_s():
+            systemd.systemctl("start", "--", *units)  # does nothing until a unit has its turn
+            if all(map(is_active, units)):
+                return True
+            sleep(_RETRY_S)
+    return False
+
+
+def await_earlier_stop(tie: Tie) -> None:
+    """Wait for a stop of the supervisor, which outlasts the command that asked for it. Raises Unfit."""
+    if systemd.job_type(tie.supervisor) == "stop":
+        _stop_unit(tie)
+
+
+def _stop_unit(tie: Tie) -> None:
+    # Members are bound to the supervisor, so the start of one would otherwise cancel this stop.
+    systemd.run("systemctl", "stop", "--job-mode=replace-irreversibly", "--", tie.supervisor, timeout_s=None)
+
+
+def end_members(members: Members) -> str:
+    """Stop the members while no supervisor runs. Returns what is left."""
+    patience = Deadline(members.definition.patience_s)
+    with closing(Removal(members)) as removal:
+        while True:
+            with suppress(TimeoutError):
+                removal.gone.result(BLOCKED_S)
+                return ""
+            if removal.is_stuck:
+                return removal.left
+            if not patience.left_s():
+                removal.kill()
+
+
+def stop_unused_fences(tie: Tie) -> None:
+    """Stop the units of fences whose files are deleted, and on which no tie relies. Raises Unfit."""
+    for name, fence in fences_of(tie).items():
+        if any(other.definition().fence == name for other in Tie.all()):
+            continue
+        if any(fences_of(other)[name].armed_timeout_s() for other in (tie, *Tie.all())):
+            continue
+        for path in fence.shared_files():
+            unit = os.path.basename(path)
+            if not os.path.exists(path) and is_active(unit):
+                systemd.systemctl("stop", "--", unit)
+
+
+def clear_runtime_files(tie: Tie) -> None:
+    """Delete the permit and the notes of a supervisor that has ended, which a later tie would believe.
+
+    systemd leaves the folder if the unit's file goes first, and knows nothing of the files beside it.
+    """
+    if is_active(tie.supervisor):  # systemd is restarting it
+        return
+    shutil.rmtree(tie.runtime_folder, ignore_errors=True)
+    for path in glob(f"{escape(tie.runtime_folder)},*"):
+        with suppress(FileNotFoundError):
+            os.unlink(path)

@@ -1,0 +1,199 @@
+"""Takes a tie off this machine. After any step, the same `remove` can do the rest.
+
+The supervisor's file is the one record of a tie, but some steps must follow its deletion. So a *tombstone*
+keeps the line from the moment at which the members are stopped or let go, until the role is retired.
+"""
+
+import os
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.client.retirement import other_users
+from polity_cli.client.seats import seat_names
+from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.run import pins, reasons, work_lock
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.unit_files import Changes, apply, command_line, read, words_of
+from polity_cli.units.definition import Definition
+from polity_cli.units.guards import inspection, layout
+from polity_cli.units.members.members import Members
+from polity_cli.units.setup import reloading, stopping
+from polity_cli.units.setup.plan import runs_unguarded
+from polity_cli.units.setup.supervisor_state import blocked_error, session_for, state_of
+from polity_cli.units.supervisor import control
+from polity_cli.units.supervisor.control import Verb
+from polity_cli.units.tie import Line, Tie, unit_named
+
+
+class Target(NamedTuple):
+    """A tie, which may be partly removed. Its `line` is empty if no file has that any more."""
+
+    tie: Tie
+    line: Line
+
+    @staticmethod
+    def of(tie: Tie) -> "Target":
+        return Target(tie, Line.of(tie.command() or words_of(read(tie.tombstone))))
+
+    @property
+    def definition(self) -> Definition:
+        if not self.line.program:
+            return self.tie.definition()
+        return self.line.definition(default_role=self.tie.stem)
+
+
+def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
+    """Return the tie of a role or a present member, and the name as systemd spells it. Raises PolityError."""
+    ties = dict.fromkeys([*Tie.all(), *Tie.half_removed()])
+    targets = [Target.of(tie) for tie in ties]
+    target = _meant_by(name, targets)
+    if target is None:
+        name = unit_named(name)
+    inspection.check_systemd(as_root=as_root)
+    if target is None:
+        (name,) = inspection.find([name])  # it may be an alias
+        target = _meant_by(name, targets)
+    if target is None and Tie.of(name) not in ties and layout.drop_ins_of(Tie.of(name)):
+        target = Target.of(Tie.of(name))
+    return target, name
+
+
+def _meant_by(name: str, targets: list[Target]) -> Target | None:
+    found = []
+    for target in targets:
+        definition = target.definition
+        if name in definition.members:
+            return target
+        if name == definition.role or definition.has_any_of(name, f"{name}.service"):
+            found.append(target)
+    if len(found) > 1:
+        definitions = [target.definition for target in found]
+        choices = [f"{shell_word(each.members[-1])} for the role {each.role}" for each in definitions]
+        raise BadInput(
+            f"{name} is the name of one role, and a member of another",
+            hint=f"give the whole name of a member: {', or '.join(choices)}",
+        )
+    return found[0] if found else None
+
+
+def check_can_let_go(target: Target) -> None:
+    """Raise PolityError unless the members run, and can be left running."""
+    supervisor = state_of(target.tie)
+    if not supervisor.is_active and runs_unguarded(target.tie, target.definition):
+        return
+    if not (supervisor.holds or supervisor.has_let_go):
+        raise Unfit(
+            f"{target.definition.text} does not run on this node",
+            hint="leave out --keep-running here, and give it last, on the node that runs the service",
+        )
+    if not supervisor.takes_orders:
+        raise Unfit(
+            f"{target.tie.supervisor} is of an earlier version, and cannot end without its members",
+            hint="when the service may stop, leave out --keep-running",
+        )
+
+
+def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
+    """Raise PolityError if another node might start the service once this node gives the role back."""
+    users = other_users(session, role, deadline, but=session.node)
+    others = {*users.nodes, *pins.contenders(session, role, deadline, confirm=True)} - {session.node}
+    if others:
+        raise BadInput(
+            f"{role} would run twice, because {', '.join(sorted(others))} would take it over",
+            hint="remove the service there first, without --keep-running",
+        )
+    if users.obstacle:
+        raise Unfit(f"{role} might run twice: {users.obstacle}", hint="try again when all nodes answer")
+
+
+def remove(target: Target, *, keeps_running: bool) -> None:
+    """Stop the members or leave them running, and untie them. The tombstone stays. Raises PolityError."""
+    tie = target.tie
+    has_file = os.path.exists(tie.supervisor_file)
+    if keeps_running:
+        _let_go(tie)
+    elif has_file:
+        stopping.stop_supervisor(tie, reasons.REMOVED)
+    if has_file:
+        apply(Changes({tie.tombstone: command_line(tie.command())}, []))
+    _delete(tie)
+    if not (keeps_running or has_file) and (left := stopping.end_members(Members(tie, target.definition))):
+        raise blocked_error(left)
+
+
+def _let_go(tie: Tie) -> None:
+    if not state_of(tie).is_active and not layout.drop_ins_of(tie):
+        return
+    try:
+        error = control.order(tie, Verb.LET_GO, Deadline(reloading.LIMIT_S))
+    except TimeoutError:
+        error = "it does not answer"
+    supervisor = state_of(tie)
+    if error or not supervisor.has_let_go:
+        supervisor.check_unpinned()
+        raise Unfit(
+            f"{tie.supervisor} has not let go of its members: {error or 'they have just stopped'}",
+            hint="see `polity status`, and run this command again",
+        )
+
+
+def _delete(tie: Tie) -> None:
+    if os.path.exists(tie.supervisor_file):
+        systemd.systemctl("disable", "--no-reload", "--", tie.supervisor)
+    untie(tie, layout.plan(tie, {}))
+
+
+def untie(tie: Tie, changes: Changes) -> None:
+    """Delete the files before the supervisor's end, which then takes no member along. Raises Unfit."""
+    apply(changes)
+    systemd.systemctl("daemon-reload")
+    if stopping.is_active(tie.supervisor):  # it has let go, or a start of a member has started it too
+        systemd.systemctl("stop", "--", tie.supervisor)
+        if left := state_of(tie).left:
+            raise blocked_error(left)
+    with suppress(Unfit):  # systemd has forgotten the unit, unless it had failed
+        systemd.systemctl("reset-failed", "--", tie.supervisor)
+    stopping.clear_runtime_files(tie)
+    stopping.stop_unused_fences(tie)
+
+
+def free_locks(target: Target) -> bool:
+    """Give back the work locks that a supervisor has left, after `remove`. Returns whether none is left."""
+    seats = int(target.line.value("max") or 1)
+    try:
+        with session_for(target.line) as session, session.changing_work_locks():
+            for seat in seat_names(session, target.definition.role, seats, Deadline(QUERY_TIMEOUT_S)):
+                lock = session.tenure_of(lock_of(seat), deadline=Deadline(QUERY_TIMEOUT_S))
+                if lock.holder != session.node:
+                    continue
+                if lock.is_pinned:
+                    return False
+                work_lock.free(session, lock_of(seat), reasons.WORK_GONE)
+    except PolityError:  # the removal itself needs no cluster
+        return False
+    return True
+
+
+def delete_tombstone(tie: Tie) -> None:
+    """Raises Unfit."""
+    if os.path.exists(tie.tombstone):
+        apply(Changes({}, [tie.tombstone]))
+
+
+def settle(tie: Tie, definition: Definition) -> None:
+    """Clear what an interrupted removal has left in the way of this new line. Raises Unfit."""
+    if tie in Tie.all():
+        stopping.await_earlier_stop(tie)
+        if state_of(tie).has_let_go:
+            remove(Target.of(tie), keeps_running=True)
+    for other in Tie.half_removed():
+        earlier = Target.of(other).definition
+        if other == tie or earlier.role == definition.role or earlier.has_any_of(*definition.members):
+            if other not in Tie.all():
+                _delete(other)
+            delete_tombstone(other)
