@@ -15,6 +15,7 @@
     #   polity_services: [[nginx, --lease, "3"]]                 the words after `polity service add`
     #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   the words after `polity job add`
     #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
+    #   polity_adopt_on: db2                                     whose copy stays, if a service runs on several hosts
   tasks:
     - name: The first node
       ansible.builtin.command:
@@ -93,6 +94,39 @@
       retries: "{{ longest_migration_s // 5 }}"
       delay: 5
       changed_when: false
+
+    - name: Where the services run
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'service', 'add', '--json', '--dry-run'] + item }}"
+      loop: "{{ polity_services | default([]) }}"
+      register: plans
+      changed_when: false
+
+    - name: It is clear which copy of a service stays
+      ansible.builtin.assert:
+        that: adopters | length < 2 or polity_adopt_on | default('') in adopters
+        fail_msg: "It runs on {{ adopters | join(', ') }}. Stop it where its data is not, or set polity_adopt_on."
+        quiet: true
+      loop: "{{ polity_services | default([]) }}"
+      loop_control: { index_var: number }
+      vars: &plans
+        # Of each host, the output for this service. Then the hosts on which it runs without a role.
+        outputs: "{{ ansible_play_batch | map('extract', hostvars, ['plans', 'results', number, 'stdout']) | list }}"
+        adopters: "{{ ansible_play_batch | zip(outputs | map('from_json')) | selectattr('1.adopts') | map('first') | list }}"
+        adopts: "{{ inventory_hostname in adopters and (adopters | length == 1 or inventory_hostname == polity_adopt_on) }}"
+
+    # Otherwise another host could win the role and start an empty copy, or get a health check that nobody has tried.
+    - name: First the host that runs a service
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'service', 'add', '--json'] + item }}"
+      loop: "{{ polity_services | default([]) }}"
+      loop_control: { index_var: number }
+      vars: *plans
+      when: adopts | bool or (plans.results[number].stdout | from_json).holds
+      register: service
+      until: service.rc != 0 or not adopts | bool or (service.stdout | from_json).outcome != 'waiting'
+      retries: 30
+      changed_when: service.rc == 0 and (plans.results[number].stdout | from_json).files | length > 0
 
     - name: The services
       ansible.builtin.command:

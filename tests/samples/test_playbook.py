@@ -15,6 +15,7 @@ from tests.netns.namespace import ENV
 from tests.samples.conftest import Sites
 from tests.samples.hosts import install_unit
 from tests.samples.machine import SAMPLES, Site
+from tests.samples.test_service import active
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.release
@@ -144,3 +145,25 @@ def test_a_failed_migration_can_be_repeated(site: Site, first: Play) -> None:
     (site.shared / "broken").unlink()
     site["db3"].do("polity run migration --slot-id 2026.48-2 -- run-migration 2026.48")
     assert [line.split()[1] for line in ran(site)[1:]] == ["2026.48", "2026.48"]
+
+
+def test_a_running_service_keeps_its_process_and_no_other_host_starts_it(site: Site, first: Play) -> None:
+    assert first.code == 0, first.said
+    _, db2, db3 = site.hosts
+    unit = "[Service]\nExecStartPre=sh -c 'echo %H %N >>/run/shared/starts'\nExecStart=sleep infinity\n"
+    for host in site.hosts:
+        for name in ("cache", "proxy"):
+            host.install(f"/etc/systemd/system/{name}.service", unit)
+    db2.do("systemctl start proxy")
+    db3.do("systemctl start proxy cache")
+    starts = (site.shared / "starts").read_text()
+    # With one fork, the first host would always win the role.
+    options = "--forks=1", "--start-at-task=Where the services run"
+    work = {"polity_services": [["cache"], ["proxy"]], "polity_jobs": []}
+    unclear = Play(site, *options, **work)
+    assert "It runs on db2, db3" in unclear.said
+    assert (unclear.code != 0, unclear.count("changed")) == (True, [0, 0, 0])
+    play = Play(site, *options, **work, polity_adopt_on="db2")
+    assert play.code == 0, play.said
+    assert (active(site, "cache"), active(site, "proxy")) == ([db3], [db2])
+    assert (site.shared / "starts").read_text() == starts
