@@ -116,7 +116,7 @@ def _state(entry: _Entry) -> str:
     if entry.work.without_mount:
         return "without its mount, pinned" if entry.work.is_pinned else "without its mount"
     if entry.work.is_down:
-        return "stopped, pinned"
+        return "stopped, pinned" if entry.work.is_pinned else "stopped for a job"
     if entry.work.is_pinned:
         return "up, pinned" if phase == Phase.UP else "not up, pinned"
     if phase == Phase.STANDBY and entry.why_unfit:

@@ -51,7 +51,8 @@ class CapturedCommand(SupervisedCommand):
         with self._capture.attempt(save):
             if self._service is None:
                 return super().run(held)
-            return self._run_with(self._service, held)
+            with self._service.stoppable():
+                return self._run_with(self._service, held)
 
     def _run_with(self, service: OwnService, held: HeldRole) -> Ended:
         """Run the command until it ends, or its service leaves this node."""

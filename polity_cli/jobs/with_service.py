@@ -5,11 +5,12 @@ stands for the job. As for any job, the voters allow each attempt once.
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
+from polity_cli.consensus.names import composed
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S
@@ -18,12 +19,14 @@ from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
+from polity_cli.units import job_lock
+from polity_cli.units.tie import Tie
 from polity_cli.wire.report import NodeReport, Phase
 
 _LOOK_S = 0.5
 """A job that works on the service's disk delays the take-over until it is stopped."""
 _STILL_HERE = {Phase.UP, Phase.STARTING}
-"""A member that restarts on its node is starting. The job itself may have restarted it."""
+"""A member that restarts on its node is starting, and so is one that is stopped while the job runs."""
 
 
 class OwnService:
@@ -71,6 +74,15 @@ class OwnService:
         while not (why := self.why_gone(client)) and deadline.left_s():
             sleep(min(_LOOK_S, deadline.left_s()))
         return why
+
+    @contextmanager
+    def stoppable(self) -> Iterator[None]:
+        """Have the service's supervisor keep the role through a clean stop during this block."""
+        with ExitStack() as stack:
+            for tie in Tie.all():
+                if composed(tie.definition().role) == composed(self._role):
+                    stack.enter_context(job_lock.held(tie))
+            yield
 
     @contextmanager
     def watched(self, client: Client, on_gone: Callable[[str], object]) -> Iterator[None]:

@@ -139,7 +139,11 @@ def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
         if not work.is_starting or work.is_pinned:
             continue
         hint = f"if it takes longer than usual, see {_where_output_is(work)} on {node}"
-        if work.phase_s >= LONGEST_START_S:
+        if work.is_down:
+            text = f"{role} is stopped on {node}, while a job of --with runs there"
+            hint = "`polity job list` shows the job. The role moves if it ends without starting the service"
+            yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
+        elif work.phase_s >= LONGEST_START_S:
             text = f"{role} is not up on {node} after {duration(LONGEST_START_S)}"
             yield Problem(Level.ERROR, ProblemKind.SLOW_START, role, text, hint, node)
         elif work.phase_s >= HAND_OVER_S:

@@ -9,5 +9,6 @@ imports only from those below it:
 - `members/` watches the members, stops them, and proves that they are gone.
 - `fences/` lets another node start while the holder is silent. `watchdog_owner.py` belongs to it, and stays
   here because installed units name it.
-- `tie.py` and `definition.py` are the names and the record of a tie.
+- `tie.py` and `definition.py` are the names and the record of a tie. By `job_lock.py`, a job shows the
+  supervisor that it runs.
 """

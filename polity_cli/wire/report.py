@@ -124,7 +124,7 @@ class WorkReport(NamedTuple):
     without_mount: tuple[str, ...] = ()
     """A service and a mount unit, while the service runs without that mount, or has files hidden under it."""
     is_down: bool = False
-    """Whether a member is down under a pin, and nothing is starting.
+    """Whether a member is down under a pin or during a job of --with, and nothing is starting.
 
     With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
     """

@@ -178,7 +178,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "service": (
         _ROLE_NAME,
         Key("state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"),
-        Key("is_stopped", "yes/no", "it is pinned and stopped. `state` is then `starting`"),
+        Key("is_stopped", "yes/no", "it is stopped under a pin or during a job. `state` is then `starting`"),
         Key("holders", "[text]", "one for each held seat"),
         _more("seats", "count", "`--max`"),
         _SINCE,

@@ -193,12 +193,13 @@ class RandomTies:
     breaks: str
     first: int = 0
     most: int = 400
+    draw: Callable = draw_members
 
     name: ClassVar = "random ties"
 
     def run(self, *, with_trace: bool = True) -> Finding:
         for tried, seed in enumerate(range(self.first, self.first + self.most), 1):
-            found = TiedRuns(draw_members(seed), self.breaks).run()
+            found = TiedRuns(self.draw(seed), self.breaks).run()
             if found.violation.startswith(self.breaks):
                 return found._replace(effort=f"{tried:,} schedule{'s' if tried > 1 else ''}")
         return Finding(f"{self.most:,} schedules")

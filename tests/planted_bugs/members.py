@@ -1,5 +1,8 @@
 """A bug for each claim about the members. Random schedules must find them, so none has a scenario."""
 
+import os
+
+from polity_cli.units import job_lock
 from polity_cli.units.members import starts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
@@ -9,6 +12,7 @@ from polity_cli.units.supervisor.rules import deadlines, obedience
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.member_schedules import draw_backups
 
 
 @bug(RandomTies("M1"))
@@ -56,3 +60,13 @@ def a_start_under_a_pin_is_left_to_systemd(patch):
 @bug(RandomTies("M6", first=34))
 def a_stop_is_not_noted_for_the_next_program(patch):
     patch.setattr(Group, "note_stop", lambda *_: None)
+
+
+@bug(RandomTies("G5", draw=draw_backups))
+def a_cold_backup_moves_the_role(patch):
+    patch.setattr(starts, "is_stopped_for_job", lambda *_: False)
+
+
+@bug(RandomTies("M6", draw=draw_backups))
+def a_short_job_leaves_no_trace(patch):
+    patch.setattr(job_lock, "_leave", os.close)

@@ -114,6 +114,22 @@ def add_service(hosts: list[Host]) -> None:
         host.do("polity service add db")
 
 
+def test_a_cold_backup_keeps_the_role_unless_it_leaves_the_service_stopped(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    add_service([db1, db2])
+    script = "systemctl stop db; test ! -e /tmp/broken || exit 7; sleep 2; polity status; systemctl start db"
+    db1.do(f"polity job add cold {NEVER} --with db --shell '{script}'")
+    term = answer(db3, "who", "db")["term"]
+    assert "db is stopped on db1, while a job" in db1.do("polity job run cold; systemctl is-active db")
+    assert answer(db3, "who", "db")["term"] == term
+
+    assert db1.run("touch /tmp/broken; polity job run cold").returncode == 7
+    wait_for(lambda: db2.property("db", "ActiveState") == "active", 30, "the role to move")
+    wait_for(lambda: answer(db3, "who", "db").get("waiting") == ["db1"], 30, "db1 to stand by")
+    db1.do("polity job remove cold; polity service remove db")
+    db2.do("polity service remove db")
+
+
 @pytest.mark.release
 def test_a_job_runs_where_its_service_is_up_and_stops_when_that_leaves(site: Site) -> None:
     db1, db2, db3 = site.hosts

@@ -22,6 +22,8 @@ class Look(NamedTuple):
     """For a service that goes or has gone down: the unit whose failure has taken it along."""
     hidden: tuple[str, ...]
     """A service, and a mount that hides its open files."""
+    job_until_s: float = 0.0
+    """When the last job of `--with` has ended on this node; inf while one runs."""
 
     def followers_of(self, unit: str) -> list[str]:
         """Return the followers that start with a named unit. A job of a timer is none of them."""

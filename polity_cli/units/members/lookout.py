@@ -7,11 +7,12 @@ from time import monotonic
 
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, is_down
+from polity_cli.units import job_lock
 from polity_cli.units.members.look import Look
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.observer import Observer
 from polity_cli.units.members.sight import Sight
-from polity_cli.units.members.states import awaits_restart, is_running, is_up, time_of
+from polity_cli.units.members.states import awaits_restart, is_running, is_up, stop_began_s, time_of
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
 _OF_NEEDS = (
@@ -29,11 +30,14 @@ class Lookout:
         self._well_s: dict[str, float] = {}
         """When each service was last seen to be up."""
         self._listed: list[str] = []
+        self._job_until_s = 0.0
 
     def look(self, since_s: float) -> Look:
         """Look at the units. For `since_s`, see `Wish`. Raises Unfit, OSError."""
         began_s = monotonic()
+        job_before_s = self._look_for_job()
         states = self._observer.look()
+        job_until_s = max(job_before_s, self._look_for_job())
         self._list_for_last_resort()
         if self._latest is None or states is not self._latest.states:
             self._well_s |= {unit: began_s for unit in self._definition.services if is_up(states[unit])}
@@ -41,16 +45,25 @@ class Lookout:
             needs = self._failed_needs(states, jobs, since_s)
             self._latest = Look(self._definition, states, {}, jobs, needs, self._hidden(states))
         sights = {name: self._members.sight(name, state) for name, state in states.items()}
-        return self._latest._replace(sights=sights)
+        return self._latest._replace(sights=sights, job_until_s=job_until_s)
 
     def last_look(self, states: Mapping[str, State], since_s: float) -> Look:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
         sights = dict.fromkeys(states, Sight())
         latest = self._latest
-        if latest is not None and latest.states == states:
-            return latest._replace(sights=sights)
-        jobs = self._jobs(states)
-        return Look(self._definition, states, sights, jobs, self._failed_needs(states, jobs, since_s), ())
+        if latest is None or latest.states != states:
+            jobs = self._jobs(states)
+            latest = Look(self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ())
+        return latest._replace(sights=sights, job_until_s=self._look_for_job())
+
+    def _look_for_job(self) -> float:
+        """Return `Look.job_until_s`. A job that was killed has left no time, and counts as ending now."""
+        until_s = job_lock.held_until_s(self._members.tie)
+        if until_s < self._job_until_s == inf:
+            self._job_until_s = monotonic()
+            self._observer.wake()  # the signal of its last start may still be on its way
+        self._job_until_s = max(self._job_until_s, until_s)
+        return self._job_until_s
 
     def _list_for_last_resort(self) -> None:
         if self._members.names != self._listed:
@@ -85,7 +98,7 @@ class Lookout:
         If a person stops such a unit, it ends second.
         """
         well_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
-        left_s = _stop_began_s(state)
+        left_s = stop_began_s(state)
         needs = systemd.closure([unit], _NEEDS, _OF_NEEDS)
         for name, other in needs.items():
             has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s and _takes_along(name, needs)
@@ -111,10 +124,3 @@ def _takes_along(name: str, needs: Mapping[str, State]) -> bool:
         return True
     bindings = (state[key] for state in needs.values() for key in ("BindsTo", "StopPropagatedFrom"))
     return any(name in systemd.names_in(binding) for binding in bindings)
-
-
-def _stop_began_s(state: State) -> float:
-    """Return the time by which a stop had begun. systemd notes the beginning only for a unit that was up."""
-    if time_of(state, "ActiveExit") > time_of(state, "InactiveExit"):
-        return time_of(state, "ActiveExit")
-    return time_of(state, "InactiveEnter") if is_down(state) else inf

@@ -4,6 +4,7 @@
 - No mount starts over a service that comes after it.
 - Under a pin nothing is judged, and only a person's start starts anything. But a term that begins under a
   disk pin tries each layer of the disk once.
+- A clean stop of a service ends the term, but only once no job of `--with` runs.
 
 All that polity remembers is in `Progress`, so a first start, an adoption, a replacement of the supervisor and
 the end of a pin differ only in what they see. All times are by systemd's clock.
@@ -11,6 +12,7 @@ the end of a pin differ only in what they see. All times are by systemd's clock.
 
 from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
+from math import inf
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -24,6 +26,7 @@ from polity_cli.units.members.states import (
     is_running,
     is_task,
     is_up,
+    stop_began_s,
     time_of,
 )
 
@@ -92,21 +95,26 @@ def next_step(progress: Progress, look: Look, facts: MemberFacts) -> Step:
 def stopped_s(progress: Progress, look: Look) -> float:
     """Return the time after which a start undoes a person's stop; 0 without such a stop.
 
-    A stop counts from its beginning, since the term may end before it does.
+    A stop counts from its beginning, since the term may end before it does. One during a job is the job's.
     """
-    if is_stopped_by_person(_accept(progress, look).progress, look):
+    stopped = _stopped_services(_accept(progress, look).progress, look)
+    if stopped and all(stop_began_s(look.states[unit]) > look.job_until_s for unit in stopped):
         return tried_s(look.definition, look.states)
     return 0.0
 
 
-def is_stopped_by_person(progress: Progress, look: Look) -> bool:
-    """Return whether a person's stop of a service is under way or done."""
-    for unit in look.definition.services:
-        if progress.marks[unit].stage is Stage.DUE or unit in look.failed_needs:
-            continue
-        if look.jobs.get(unit) == "stop":
-            return True
-    return any(verdict.ending is Ending.STOPPED for verdict in _verdicts(progress, look, {}))
+def is_stopped_for_job(progress: Progress, look: Look) -> bool:
+    """Return whether a service is stopped while a job of `--with` runs, as for a cold backup."""
+    return look.job_until_s == inf and bool(_stopped_services(progress, look))
+
+
+def _stopped_services(progress: Progress, look: Look) -> list[str]:
+    """Return the services whose clean stop is under way or done."""
+    stopped = [verdict.unit for verdict in _verdicts(progress, look, {}) if verdict.ending is Ending.STOPPED]
+    for unit, job in look.jobs.items():
+        if job == "stop" and progress.marks[unit].stage is not Stage.DUE and unit not in look.failed_needs:
+            stopped.append(unit)
+    return stopped
 
 
 def _with_turns(step: Step, look: Look, but: Iterable[str] = ()) -> Step:
@@ -160,14 +168,16 @@ def _judge(progress: Progress, look: Look, facts: MemberFacts) -> Step:
     """Act on the first failure, or else on a person's stop, or else go on with the starts."""
     verdicts = list(_verdicts(progress, look, facts.refusals))
     failures = [verdict for verdict in verdicts if verdict.ending is not Ending.STOPPED]
-    if verdicts:
-        return _after((failures or verdicts)[0], progress, look, facts)
+    if failures:
+        return _after(failures[0], progress, look, facts)
+    if verdicts and not is_stopped_for_job(progress, look):
+        return Step(progress, end=verdicts[0])
     progress, verdict = _judge_followers(progress, look, facts.now_s)
     if verdict is not None:
         return _after(verdict, progress._replace(suspects=frozenset()), look, facts)
     if progress.suspects:
         return Step(progress, Wish(Duty.RUN, looks_again=True))
-    if not facts.are_addresses_set or is_stopped_by_person(progress, look):
+    if not facts.are_addresses_set or _stopped_services(progress, look):
         return Step(progress)
     return _start_next(progress, look, facts)
 

@@ -2,9 +2,10 @@
 
 import os
 import signal
+from math import inf
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, is_down
 
 
 def is_up(state: State) -> bool:
@@ -44,6 +45,13 @@ def has_main_ended_first(state: State) -> bool:
 def time_of(state: State, event: str) -> float:
     """Return when an event such as ActiveEnter last happened, by `time.monotonic`; 0 for never."""
     return int(state[f"{event}TimestampMonotonic"] or 0) / 1e6
+
+
+def stop_began_s(state: State) -> float:
+    """Return the time by which a stop had begun. systemd notes the beginning only for a unit that was up."""
+    if time_of(state, "ActiveExit") > time_of(state, "InactiveExit"):
+        return time_of(state, "ActiveExit")
+    return time_of(state, "InactiveEnter") if is_down(state) else inf
 
 
 def how_it_ended(unit: str, state: State) -> str:

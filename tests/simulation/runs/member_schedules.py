@@ -9,7 +9,7 @@ from random import Random
 from polity_cli.run.job import HealthCheck
 from polity_cli.units.definition import is_mount
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.deeds import Backup, Deed
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import REQUIRED, Habits
 from tests.simulation.runs.ties import HARMLESS, HOLDER, Act, Care, Script, play
@@ -55,6 +55,19 @@ def draw_members(seed):
     )
     incidents = tuple(_incidents(rng, script))
     return script._replace(incidents=incidents, preempted_s=rng.choice((0.0, 0.2)))
+
+
+def draw_backups(seed):
+    """Draw cold backups among steps that stop nothing, so that G5 holds. A broken one may come last."""
+    rng = Random(seed)
+    script = draw_members(seed)
+    service = rng.choice([unit for unit in script.units if not is_mount(unit)])
+    incidents = [Incident(at_s, HOLDER, Backup.COLD, (service,)) for at_s in (15.0, 40.0)]
+    for kind in rng.choices((Care.RELOAD, Care.RELOAD, Deed.APPEND, Care.PIN, Care.UNPIN), k=4):
+        incidents += _step(rng, kind, rng.uniform(10.0, 55.0), script)
+    if rng.random() < 0.3:
+        incidents.append(Incident(65.0, HOLDER, Backup.BROKEN, (service,)))
+    return script._replace(incidents=tuple(incidents))
 
 
 def _incidents(rng, script):

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.system.log import logger
-from tests.simulation.runs.member_schedules import draw_members
+from tests.simulation.runs.member_schedules import draw_backups, draw_members
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.tied.deeds import Deed
 from tests.simulation.runs.tied.units import REQUIRED, Habits
@@ -126,6 +126,13 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
     incidents = [Incident(4.0 + 8 * turn, node, Care.REFENCE, ("manual",)) for turn, node in enumerate(nodes)]
     done = play(Script(tuple(incidents), stops_s=(2.0,)))
     assert (done.replacements, [node for node, _ in done.starts]) == (2, ["n0", "n0"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_random_cold_backups_break_no_promise(seed):
+    lines = play(draw_backups(seed)).environment.lines
+    assert any(line.endswith(".service is dead") for line in lines)
 
 
 def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):

@@ -40,7 +40,7 @@ from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
 from tests.simulation.runs.tied import deeds, seams
-from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.deeds import Backup, Deed
 from tests.simulation.runs.tied.machine import Machine
 from tests.simulation.runs.tied.units import Habits
 from tests.simulator.electorates import ROLE
@@ -83,7 +83,7 @@ class Care(Enum):
     REFENCE = "its supervisor gets a line with this fence"
 
 
-HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND)
+HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD)
 """A schedule of these alone has no fault."""
 
 
@@ -237,6 +237,8 @@ class Ties(Simulation):
                 machine.services[-1].exit()
             case Deed() if was_up:
                 machine.systemd.call_later(0, partial(deeds.do, machine, kind, *incident.to))
+            case Backup() if was_up:
+                machine.systemd.call_later(0, partial(deeds.back_up, machine, kind, *incident.to))
             case Act.DRAIN:
                 self._order(Verb.DRAIN, other, node)
             case Act.PAUSE if not any(it.order.verb is Verb.PAUSE for it in self._operators):

@@ -72,6 +72,11 @@ def running(state: State, facts: Facts) -> Decision | Transition:
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
     decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
+    look = facts.members.look
+    if look is not None and starts.is_stopped_for_job(step.progress, look):
+        decision = decision._replace(
+            checking=None, showing=decision.showing._replace(is_down=look.is_stopped)
+        )
     if not lacks_lease:
         return _obeying(decision, facts)
     # An order waits, because the lock's next term would end a longer lease.

@@ -1,17 +1,20 @@
 """What people and faults do to the units of one machine. An incident's `to` has the unit or the seconds."""
 
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from enum import Enum
 from functools import partial
 from math import inf
 
 from polity_cli.errors import Unfit
+from polity_cli.units import job_lock
 from polity_cli.units.supervisor.orders import LetGo, Replace
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import APPENDED
 
 _TROUBLE_S = 12.0
 """How long a unit misbehaves: for the next step or two of a schedule."""
+_COPY_S = 14.0
+"""Longer than the start period and the retries of the health check."""
 _UNTIED_S = 1.0
 """From `polity service remove` until the next `add`."""
 
@@ -31,6 +34,11 @@ class Deed(Enum):
     HANG_STARTS = "starts of this unit hang:"
     HANG_STOPS = "stops of this unit hang:"
     STALL = "the main thread of its supervisor stalls for these seconds:"
+
+
+class Backup(Enum):
+    COLD = "a job of --with stops, and later starts,"
+    BROKEN = "a job of --with stops, and ends without starting,"
 
 
 _TROUBLES = {
@@ -69,6 +77,19 @@ def do(machine, deed, target=""):
         case trouble if trouble in _TROUBLES:
             setattr(unit, *_TROUBLES[trouble])
             machine.systemd.call_later(_TROUBLE_S, machine.reset_habits)
+
+
+def back_up(machine, backup, target):
+    """Run a job where the members are up. Its stop is no person's, so the node must keep standing by."""
+    if not machine.has_permit or any(unit.job or not unit.is_active for unit in machine.members):
+        return
+    unit = machine.systemd.units[target]
+    job = ExitStack()
+    job.enter_context(job_lock.held(machine.tie))
+    _systemctl(machine, "stop", unit)
+    if backup is Backup.COLD:
+        machine.systemd.call_later(_COPY_S, partial(do, machine, Deed.START, target))
+    machine.systemd.call_later(_COPY_S + 0.001 if backup is Backup.COLD else 0.001, job.close)
 
 
 def reload(machine, lease_s, fence=None):

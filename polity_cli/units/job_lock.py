@@ -1,0 +1,50 @@
+"""Tells a supervisor that a job of `--with` runs beside its members, and so may stop a service for a while.
+
+Each job holds a shared lock on one file, which the kernel releases also after a kill. A job leaves the time
+of its end there, because the supervisor may see its last stop only afterwards.
+"""
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from math import inf
+from time import monotonic
+
+from polity_cli.units.tie import Tie
+
+_TIME_BYTES = 24
+"""Each time is padded to this length, so that one write replaces the whole of another."""
+
+
+@contextmanager
+def held(tie: Tie) -> Iterator[None]:
+    """Count as a running job during this block."""
+    with ExitStack() as stack:
+        with suppress(OSError):  # the supervisor has just ended, and its services with it
+            fd = os.open(_path(tie), os.O_RDWR | os.O_CREAT, 0o600)
+            stack.callback(_leave, fd)
+            fcntl.flock(fd, fcntl.LOCK_SH)
+        yield
+
+
+def held_until_s(tie: Tie) -> float:
+    """Return inf while a job runs, or else when the last one has ended, by `time.monotonic`; 0 if unknown."""
+    try:
+        with open(_path(tie), "rb") as file:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return float(file.read(_TIME_BYTES))
+    except BlockingIOError:
+        return inf
+    except (OSError, ValueError):
+        return 0.0
+
+
+def _leave(fd: int) -> None:
+    with suppress(OSError):
+        os.pwrite(fd, f"{monotonic():{_TIME_BYTES}.6f}".encode(), 0)
+    os.close(fd)
+
+
+def _path(tie: Tie) -> str:
+    return f"{tie.runtime_folder}/jobs"
