@@ -53,7 +53,7 @@ class AddressKeeper:
 
     def __init__(self, addresses: Sequence[Address]) -> None:
         self.on_change: Callable[[], object] = lambda: None
-        """Is called when `is_kept` or `is_set` may have changed."""
+        """Is called when `is_set` has changed."""
         self._addresses = addresses
         self._order: _Order | None = None
         self._obeyed: _Order | None = None
@@ -147,8 +147,10 @@ class AddressKeeper:
             with closing(interfaces.Changes()) as changes:
                 while self._order is not None or self._must_remove:
                     with self._changing:
+                        was_set = self.is_set
                         due_s = self._obey()
-                    self.on_change()
+                    if self.is_set != was_set:
+                        self.on_change()
                     self._sleep(waker, changes, due_s)
             waker.sleep_until(inf)
 

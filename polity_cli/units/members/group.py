@@ -67,6 +67,8 @@ class Group:
     """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
 
     def __init__(self, tie: Tie, definition: Definition, wake: Callable[..., object]) -> None:
+        self.on_patrol: Callable[[], object] = lambda: None
+        """Is called after each look for strays, in the thread that makes it."""
         self._tie = tie
         self._members = Members(tie, definition)
         self.addresses = self._members.address_keeper
@@ -269,6 +271,7 @@ class Group:
         is_new = shift.finding.patrol is None or not shift.finding.patrol.stray
         if patrol.stray and is_new and not shift.over.is_set():
             self._note_stray(patrol.stray)
+        self.on_patrol()
         return _Finding(patrol=patrol)
 
     def _find_stray(self, states: Mapping[str, systemd.State], over: Stop) -> str:

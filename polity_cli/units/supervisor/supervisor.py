@@ -14,13 +14,13 @@ from polity_cli.errors import Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.addresses import NoCard
 from polity_cli.units.members.duty import Duty
 from polity_cli.units.members.starts import Progress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.errands import Errands, Task
+from polity_cli.units.supervisor.fitness import Fitness, trouble_of
 from polity_cli.units.supervisor.inheritance import Inheritance
 from polity_cli.units.supervisor.leases import set_deadline
 from polity_cli.units.supervisor.node import Node
@@ -52,8 +52,7 @@ class Supervisor:
         self._errands = Errands(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = State(Mode.WITHDRAWING, boottime_s())
-        self._fence_timeout_s = 0
-        """As of the latest check of the node's fitness."""
+        self._fitness = Fitness(node)
         self._error: Unfit | OSError | None = None
         """Why the latest decision could not be carried out."""
 
@@ -61,6 +60,7 @@ class Supervisor:
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
         node.control.orders.wake = node.waker.wake
+        node.group.on_patrol = self._fitness.wake_at_change
         node.control.start(self._publisher.on_reload_error)
         with node.ending.waking(node.waker.wake), closing(self._reporter), closing(self._role):
             node.upkeep.begin(self._reporter.on_findings, node.ending)
@@ -136,18 +136,11 @@ class Supervisor:
 
     def _trouble(self) -> Trouble | None:
         """Return what has failed with the members here, or else what would keep them from starting."""
-        node = self._node
         if self._state.mode in _WITH_MEMBERS:
-            return _trouble_of(self._error) if self._error else None
-        try:
-            if self._adoption is None:  # no finding stops work that runs
-                node.upkeep.check_fit()
-                node.group.addresses.check_cards()
-            if self._adoption is None or not self._fence_timeout_s:
-                self._fence_timeout_s = node.fence.timeout_s()
-        except (Unfit, OSError) as error:
-            return _trouble_of(error)
-        if Errand.TAKE_LOCK in self._errands.busy and self._fence_timeout_s != self._custody.timeout_s:
+            return trouble_of(self._error) if self._error else None
+        if trouble := self._fitness.check(is_adopting=self._adoption is not None):
+            return trouble
+        if Errand.TAKE_LOCK in self._errands.busy and self._fitness.timeout_s != self._custody.timeout_s:
             return Trouble("the time-out of the fence has changed")
         return None
 
@@ -209,7 +202,7 @@ class Supervisor:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))
             case Errand.TAKE_LOCK:
-                return custody.taking(role.held.job.role, self._fence_timeout_s)
+                return custody.taking(role.held.job.role, self._fitness.timeout_s)
             case Errand.RESUME_LOCK:
                 return custody.resuming()
             case Errand.RESTORE_LEASE:
@@ -237,8 +230,3 @@ class Supervisor:
                 return custody.awaiting_unpin()
             case unknown:
                 assert_never(unknown)
-
-
-def _trouble_of(error: Unfit | OSError) -> Trouble:
-    hint = error.hint if isinstance(error, Unfit) else "run `polity doctor`"
-    return Trouble(str(error), hint, is_excused=isinstance(error, NoCard))

@@ -1,6 +1,6 @@
 """The modes before a term. A node stands by only while no member is on it, and it is fit to run them."""
 
-from logging import DEBUG, INFO, WARNING
+from logging import INFO, WARNING
 
 from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.supervisor.record import Mode
@@ -19,9 +19,6 @@ from polity_cli.units.supervisor.rules.decision import (
 from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.wire.report import Phase
 
-_FITNESS_S = 2.0
-"""Nothing announces that a standby has lost its link or its watchdog device."""
-
 
 def after_start_by_person(state: State, facts: Facts) -> State:
     """Forget a person's stop once anything has tried to start a service."""
@@ -38,8 +35,12 @@ def stopped(state: State, facts: Facts) -> Decision | Transition:
         return Transition(Mode.UNFIT, state, "checks its fitness, because a member was asked to start")
     until = "until `systemctl start` or a boot"
     text = f"{facts.definition.text} was stopped, so this node does not stand by {until}"
-    level = WARNING if facts.now_s >= state.since_s + RETRY_S else DEBUG  # a shutdown needs no warning
-    return obedience.without_work(_patrolling(state, facts, Showing(text, Phase.STOPPED, level=level)), facts)
+    warn_at_s = state.since_s + RETRY_S  # a shutdown needs no warning
+    if facts.now_s < warn_at_s:
+        decision = _patrolling(state, facts, Showing(text, Phase.STOPPED)).waking_by(warn_at_s)
+    else:
+        decision = _patrolling(state, facts, Showing(text, Phase.STOPPED, level=WARNING))
+    return obedience.without_work(decision, facts)
 
 
 def unfit(state: State, facts: Facts) -> Decision | Transition:
@@ -55,7 +56,7 @@ def unfit(state: State, facts: Facts) -> Decision | Transition:
         return Transition(Mode.RELEASING, state, "does not stand by yet, because it has an order")
     else:
         return Transition(Mode.STANDING_BY, state, "stands by, because no member is here and the node is fit")
-    return obedience.without_work(decision.waking_by(facts.now_s + RETRY_S), facts)
+    return obedience.without_work(decision, facts)
 
 
 def standing_by(state: State, facts: Facts) -> Decision | Transition:
@@ -112,7 +113,7 @@ def awaiting_lock(state: State, facts: Facts) -> Decision | Transition:
 
 def _patrolling(state: State, facts: Facts, showing: Showing) -> Decision:
     errands = (Errand.AWAIT_UNPIN,) if facts.lock.is_kept_for_pin else ()
-    return Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL), errands, wake_s=facts.now_s + _FITNESS_S)
+    return Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL), errands)
 
 
 def _end_or_clear(state: State, facts: Facts) -> Transition | None:

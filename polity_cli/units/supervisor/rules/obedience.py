@@ -2,7 +2,7 @@
 
 from polity_cli.run.job import Bounds
 from polity_cli.units.supervisor.orders import Replace
-from polity_cli.units.supervisor.rules.decision import Decision, Errand
+from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Errand
 from polity_cli.units.supervisor.rules.facts import Facts, Lease
 
 PATIENCE_S = 15.0
@@ -45,7 +45,9 @@ def replacing(decision: Decision, facts: Facts, *leases: Lease) -> Decision:
         return decision.with_errand(Errand.PROLONG)
     if facts.timers.wanted != decision.timers:
         return decision.waking_by(facts.now_s)
-    return decision._replace(replaces=facts.timers.in_force == decision.timers)
+    if facts.timers.in_force != decision.timers:
+        return decision.waking_by(facts.now_s + RETRY_S)
+    return decision._replace(replaces=True)
 
 
 def loses_seat(facts: Facts) -> bool:

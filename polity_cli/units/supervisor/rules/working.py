@@ -30,8 +30,8 @@ from polity_cli.units.supervisor.rules.decision import (
 from polity_cli.units.supervisor.rules.facts import Facts, Lease
 from polity_cli.wire.report import Phase
 
-_NOTIFY_AGAIN_S = 0.1
-"""systemd's socket refuses a message while its queue is full."""
+_TIMERS_POLL_S = 0.02
+"""How often to check whether the addresses are renewed, and to repeat what systemd has refused."""
 
 
 def begin(state: State, facts: Facts) -> Transition:
@@ -161,7 +161,7 @@ def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settl
     if has_restarted or (state.lock_term != lock.tenure.term and facts.timers.wanted != timers):
         return decision.waking_by(facts.now_s)
     if facts.timers.wanted == timers and not are_timers_set:
-        return decision.waking_by(facts.now_s + _NOTIFY_AGAIN_S)
+        return decision.waking_by(facts.now_s + _TIMERS_POLL_S)
     return decision
 
 

@@ -1,0 +1,43 @@
+"""Checks whether a node without members could start them."""
+
+from polity_cli.errors import Unfit
+from polity_cli.units.members.addresses import NoCard
+from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.rules.facts import Trouble
+
+
+class Fitness:
+    def __init__(self, node: Node) -> None:
+        self.timeout_s = 0
+        """Of the fence, as of the latest `check` that has succeeded."""
+        self._node = node
+        self._result: int | Trouble | None = None
+
+    def check(self, *, is_adopting: bool) -> Trouble | None:
+        """Return what is in the way. No finding stops work that runs, so an adoption needs only the fence."""
+        if not (is_adopting and isinstance(self._result, int)):
+            self._result = self._probe(only_fence=is_adopting)
+        if isinstance(self._result, Trouble):
+            return self._result
+        self.timeout_s = self._result
+        return None
+
+    def wake_at_change(self) -> None:
+        """Wake the loop if `check` has a new result, which nothing announces. Any thread may call this."""
+        if self._probe(only_fence=False) != self._result:
+            self._node.waker.wake()
+
+    def _probe(self, *, only_fence: bool) -> int | Trouble:
+        """Return the time-out of the fence if all is well."""
+        try:
+            if not only_fence:
+                self._node.upkeep.check_fit()
+                self._node.group.addresses.check_cards()
+            return self._node.fence.timeout_s()
+        except (Unfit, OSError) as error:
+            return trouble_of(error)
+
+
+def trouble_of(error: Unfit | OSError) -> Trouble:
+    hint = error.hint if isinstance(error, Unfit) else "run `polity doctor`"
+    return Trouble(str(error), hint, is_excused=isinstance(error, NoCard))
