@@ -30,7 +30,7 @@ _WEIGHTS = {
     **dict.fromkeys((Care.PIN, Care.UNPIN, Deed.CRASH), 3),
     **dict.fromkeys((Deed.START, Deed.STOP, Deed.RESTART, Care.RELOAD), 4),
 }
-_WITHOUT_STOP = [kind for kind in HARMLESS if kind is not Care.REFENCE]
+_WITHOUT_STOP = [kind for kind in HARMLESS if kind not in (Care.REFENCE, Backup.COLD)]
 _AT_THE_UNITS = (*_WITHOUT_STOP, Deed.STOP, Deed.CRASH, Deed.MOUNT, Deed.UMOUNT, Deed.STALL, Kind.RECALL)
 _CHECK = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
 
