@@ -139,11 +139,7 @@ def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
         if not work.is_starting or work.is_pinned:
             continue
         hint = f"if it takes longer than usual, see {_where_output_is(work)} on {node}"
-        if work.is_down:
-            text = f"{role} is stopped on {node}, while a job of --with runs there"
-            hint = "`polity job list` shows the job. The role moves if it ends without starting the service"
-            yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
-        elif work.phase_s >= LONGEST_START_S:
+        if work.phase_s >= LONGEST_START_S:
             text = f"{role} is not up on {node} after {duration(LONGEST_START_S)}"
             yield Problem(Level.ERROR, ProblemKind.SLOW_START, role, text, hint, node)
         elif work.phase_s >= HAND_OVER_S:
@@ -151,7 +147,26 @@ def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
             yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
 
 
-_RULES = (_blocked, _stuck_holders, _crashing, _down, _no_standby, _vacant_seat, _unfit_nodes, _slow_starts)
+def _stopped_for_job(case: ServiceCase) -> Iterator[Problem]:
+    role = case.facts.role
+    for node, work, *_ in case.facts.reported:
+        if work.is_running and work.is_down and not work.is_pinned:
+            text = f"{role} is stopped on {node}, while a job of --with runs there"
+            hint = "`polity job list` shows the job. The role moves if it ends without starting the service"
+            yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
+
+
+_RULES = (
+    _blocked,
+    _stuck_holders,
+    _crashing,
+    _down,
+    _no_standby,
+    _vacant_seat,
+    _unfit_nodes,
+    _slow_starts,
+    _stopped_for_job,
+)
 
 
 # Their hints
