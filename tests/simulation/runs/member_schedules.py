@@ -66,6 +66,7 @@ def draw_backups(seed):
     for kind in rng.choices((Care.RELOAD, Care.RELOAD, Deed.APPEND, Care.PIN, Care.UNPIN), k=4):
         incidents += _step(rng, kind, rng.uniform(10.0, 55.0), script)
     if rng.random() < 0.3:
+        incidents += _step(rng, Care.RELOAD, rng.uniform(61.0, 65.0), script)
         incidents.append(Incident(65.0, HOLDER, Backup.BROKEN, (service,)))
     return script._replace(incidents=tuple(incidents))
 
