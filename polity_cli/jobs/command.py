@@ -60,7 +60,9 @@ class CapturedCommand(SupervisedCommand):
             ended = super().run(held)
         if ended.own_code is None:
             return ended
+        if ended.code:
+            return ended._replace(unhealthy=service.why_gone(held.client))
         # `dump | gzip` ends with 0 as soon as the database is gone, even before the supervisor knows that.
         # Nothing renews the job's lease any more, so this takes only a small part of it.
-        limit_s = min(_NEWS_S, held.job.bounds.grace_s / 4) if ended.code == 0 else 0.0
+        limit_s = min(_NEWS_S, held.job.bounds.grace_s / 4)
         return ended._replace(unhealthy=service.why_gone_within(held.client, limit_s))

@@ -67,6 +67,6 @@ def a_cold_backup_moves_the_role(patch):
     patch.setattr(starts, "is_stopped_for_job", lambda *_: False)
 
 
-@bug(RandomTies("M6", draw=draw_backups))
+@bug(RandomTies("M6", first=16, most=40, draw=draw_backups))
 def a_short_job_leaves_no_trace(patch):
     patch.setattr(job_lock, "_leave", os.close)

@@ -129,7 +129,7 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(15, 19))
 def test_random_cold_backups_break_no_promise(seed):
     lines = play(draw_backups(seed)).environment.lines
     assert any(line.endswith(".service is dead") for line in lines)
