@@ -92,11 +92,13 @@ def _is_added(action: Action, before: View, after: View) -> bool:
 
 
 def _is_pinned(action: Action, before: View, after: View) -> bool:
-    """The holder has the disk, unless a person has unmounted it under an earlier pin."""
+    """No paused service starts. The holder has the disk, unless it was unmounted under an earlier pin."""
     holder = after.holder(action.role)
     if action.role not in after.marked("pinned") or not holder or action.target not in ("", holder):
         return False
     machine = after.machines[holder]
+    if action.role in before.marked("paused") and _processes(after, action.role):
+        return False
     lacks_disk = MOUNT in machine.members(action.role) and MOUNT not in machine.running
     return not lacks_disk or action.role in before.marked("pinned")
 
@@ -133,10 +135,10 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
             return can_move and action.target == node
         case "rebalance":
             return can_move
-        case "pin":
-            return is_named and before.row(role).get("state") != "running"
         case "unpin":  # it may return to a pause, or find that the members run out of their order
-            return action.role in ("", role) and role is not None and not machine.runs(role)
+            return action.role in ("", role) and (
+                role in before.suspended or (role is not None and not machine.runs(role))
+            )
         case "stop" | "restart" | "crash" | "kill supervisor":
             return is_here and is_named
         case "cut" | "cut unseen" | "kill agent":
@@ -189,7 +191,7 @@ def may_change(action: Action, kind: str, name: str, *, was_set: bool) -> bool:
         case "paused" if was_set:
             return is_named and verb in ("resume", "recall", "transfer", "pin")
         case "paused":
-            return is_named and verb in ("pause", "unpin")
+            return is_named and verb in ("pause", "unpin", "service unblock")
         case "drained":
             return action.target == name and verb in ("drain", "undrain")
         case "holder":

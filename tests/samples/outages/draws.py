@@ -163,7 +163,8 @@ class Draw:
 
     def _add(self, node: str, role: str, line: Line) -> Action:
         for other, machine in self._view.machines.items():
-            if other != node and line.members & (machine.loose | machine.tied - machine.members(role)):
+            of_other_roles = machine.tied - machine.members(role)
+            if line.members & of_other_roles or (other != node and line.members & machine.loose):
                 raise Impossible
         is_in_vain = self._is_stuck(role) or node in self._view.marked("drained")
         return service_add(self._view, node, role, line, self._timeout(node, is_in_vain=is_in_vain))

@@ -67,6 +67,9 @@ class Trial:
         print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
         _check(judges.tracebacks({str(result.action): result.output for result in results}))
         self._await_rest()
+        pauses = [action.role for action in step.actions if action.verb == "pause"]
+        paused = before.suspended.union(before.marked("paused"), pauses)
+        self.view = self.view._replace(suspended=paused.intersection(self.view.marked("pinned")))
         _check(judges.tracebacks(self._stage.logs()))
         _check(judges.judge_step(results, before, self.view))
 
@@ -128,7 +131,10 @@ class Trial:
         _check(judges.tracebacks({f"status on {node}": output}))
         status = json.loads(next((line for line in output.splitlines() if line.startswith("{")), "{}"))
         self.view = View(
-            self._stage.machines(), status if status.get("work") else self.view.status, exit_code
+            self._stage.machines(),
+            status if status.get("work") else self.view.status,
+            exit_code,
+            self.view.suspended,
         )
 
 

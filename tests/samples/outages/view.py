@@ -91,6 +91,8 @@ class View(NamedTuple):
     machines: dict[str, Machine]
     status: dict
     exit_code: int = 0
+    suspended: frozenset[str] = frozenset()
+    """The pinned roles that may have been paused when the pin came."""
 
     @property
     def on(self) -> list[str]:
