@@ -6,7 +6,9 @@ from itertools import count
 
 import pytest
 
-pytestmark = pytest.mark.release
+from tests.samples.hosts import install_unit
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 KILLED = 99
 DYING = f"""
 import os, runpy, sys
@@ -33,7 +35,7 @@ def is_killed(host, steps, line):
 
 def finish_step_by_step(host, line):
     """Kill each try after one change. A few steps are taken anew each time, so later tries get more."""
-    for steps in [1] * 12 + [2, 3, 4, 5, 99]:
+    for steps in [1] * 12 + [2, 3, 4, 5, 1000]:
         if not is_killed(host, steps, line):
             return
 
@@ -41,6 +43,7 @@ def finish_step_by_step(host, line):
 @pytest.fixture(scope="module")
 def site(new_site):
     made = new_site()
+    install_unit(made)
     db1, *others = made.hosts
     finish_step_by_step(db1, "init --expect 1")
     db1.do("cp /var/lib/serf/keyring /run/shared/key")
