@@ -13,7 +13,6 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput, NoQuorum, Unfit
-from polity_cli.transport.endpoint import tag_name
 
 
 @click.command(
@@ -67,8 +66,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
 
 def _unreached(session: Session, silent: list[str]) -> Unfit | None:
     """Return the error for those of the `silent` nodes that have an agent. The others remember nothing."""
-    tag = tag_name(session.namespace)
-    nodes = [node for node, contact in session.contacts().items() if node in silent and tag in contact.tags]
+    nodes = session.agent_nodes().intersection(silent)
     if not nodes:
         return None
     return Unfit(

@@ -37,7 +37,11 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
     names = [seat_name(role, seat) for seat in range(seats, 0, -1)]
     for name in (*names, *map(lock_of, names)):
         if not (tenure := session.tenure_of(name, deadline=deadline)).is_vacant:
-            return Retirement(obstacle="it is paused" if tenure.is_paused else f"{tenure.holder} holds it")
+            return Retirement(
+                obstacle="it is paused until `polity resume`"
+                if tenure.is_paused
+                else f"{tenure.holder} holds it"
+            )
     for name in names:
         outcome = uses.forget(session, name, deadline=deadline, retry=False, reason=_REASON)
         if outcome.verdict not in (Verdict.FORGOTTEN, Verdict.VACANT):

@@ -45,6 +45,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
 from polity_cli.transport.questions import WITHIN_S, Body, question
@@ -140,6 +141,10 @@ class Session:
     def contacts(self) -> dict[str, addresses.Contact]:
         """The address and the tags of each node that Serf knows."""
         return addresses.contacts(self.serf)
+
+    def agent_nodes(self) -> set[str]:
+        """The nodes whose agents have published their ports, whether or not they answer."""
+        return set(peers_of(self.serf, self.namespace))
 
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
