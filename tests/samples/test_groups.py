@@ -438,3 +438,20 @@ def test_a_pinned_service_stops_with_its_mount_and_does_not_start_without_it(sit
     with_mount = state()
     db1.do("polity unpin till")
     assert (without_mount, with_mount) == ("inactive", "active")
+
+
+def test_a_service_that_starts_nowhere_is_repaired_on_its_disk(site, add, disks):
+    db1, db2, db3 = site.hosts
+    for host in (db1, db2):
+        check = "ExecStartPre=test ! -e /run/damaged -o -e /var/data/restored\n"
+        host.install(f"{UNITS}/books.service", SLEEPS + check)
+    add("var-data.mount books --fence watchdog")
+    for host in (db1, db2):
+        host.do("touch /run/damaged")
+    db1.do("systemctl kill -s KILL books")
+    wait_for(lambda: "`polity pin books`" in db3.run("polity status").stdout, 60, "the hint")
+    assert "its service is not started" in db3.do("polity pin books --on db2")
+    db2.do("mountpoint /var/data && touch /var/data/restored")
+    assert not db2.runs("books.service", "sleep infinity")
+    db3.do("polity unpin books")
+    running(site, "books", not_on=db1)

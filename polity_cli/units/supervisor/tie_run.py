@@ -1,10 +1,11 @@
 """One run of a supervisor: it stands by until it has the role, and later gives that back."""
 
+from contextlib import suppress
 from logging import INFO, WARNING
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import PolityError
+from polity_cli.errors import NotFounded, PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
@@ -12,6 +13,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.work import Work
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.custody import Custody
@@ -44,7 +46,14 @@ class TieRun(Frontend, Work):
         return held
 
     def check_may_stand(self, session: Session, job: Job) -> None:
+        """Also take up a request at once: after an election in doubt, the node would give the role back."""
         self._custody.check_may_stand(session, job.role)
+        if not session.has_agent:  # such a node gets no request, and each query is slow there
+            return
+        with suppress(NotFounded):
+            role = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
+            if role.holder == session.node:
+                self.before_own_term(session, job.role, role)
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         if disk_pins.is_request(given):
