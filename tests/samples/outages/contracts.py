@@ -21,6 +21,12 @@ def is_refusal(result: Result, before: View) -> bool:
     return True
 
 
+def may_end_halfway(result: Result) -> bool:
+    """Whether another action may have crossed this one after a move, which then stays."""
+    action = result.action
+    return result.exit_code == 3 and (action.verb in ("drain", "rebalance") or "--until-up" in action.words)
+
+
 def keeps_promise(result: Result, before: View, after: View) -> bool:
     """Whether all holds that exit code 0 would mean."""
     action = result.action
@@ -139,6 +145,8 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
             return action.role in ("", role) and (
                 role in before.suspended or (role is not None and not machine.runs(role))
             )
+        case "reconnect" | "boot":
+            return role in before.unheard
         case "stop" | "restart" | "crash" | "kill supervisor":
             return is_here and is_named
         case "cut" | "cut unseen" | "kill agent":

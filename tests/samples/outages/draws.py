@@ -41,6 +41,8 @@ def _may_overlap(first: Action, second: Action) -> bool:
         return False
     if "service add" in verbs and "--keep-running" in words:
         return False
+    if verbs == {"service add", "service remove"} and first.role != second.role:
+        return "cache" not in words  # that name might mean another role by then
     if verbs == {"service add"} and first.role != second.role:
         return not first.line.members & second.line.members
     if second.verb in ("start", "restart"):  # the unit might be untied by then

@@ -12,7 +12,7 @@ O7  No command and no unit prints a traceback.
 from collections import defaultdict
 from collections.abc import Iterator
 
-from tests.samples.outages.contracts import is_refusal, keeps_promise, may_change, may_stop
+from tests.samples.outages.contracts import is_refusal, keeps_promise, may_change, may_end_halfway, may_stop
 from tests.samples.outages.steps import TIMEOUT_S, Result
 from tests.samples.outages.view import ELECTED, JOBS, ROLES, View
 
@@ -34,7 +34,8 @@ def on_two_nodes(first: dict, second: dict) -> Iterator[str]:
 def judge_step(results: list[Result], before: View, after: View) -> Iterator[str]:
     """`before` and `after` are at rest."""
     effective = [result for result in results if _may_have_acted(result, before, after)]
-    yield from _lost_work(effective, before, after)
+    crossed = filter(may_end_halfway, results) if len(results) > 1 else ()
+    yield from _lost_work([*effective, *crossed], before, after)
     yield from _wrong_failures(results, before)
     yield from _broken_promises(effective, before, after)
     yield from _unasked_changes(effective, before, after)
@@ -55,7 +56,12 @@ def _lost_work(effective: list[Result], before: View, after: View) -> Iterator[s
         for member, _ in machine.running.items() - after.machines[node].running.items():
             if any(member in machine.members(role) for role in failing):
                 continue
-            if not any(may_stop(result.action, unpinned, node, member) for result in effective):
+            views = [unpinned]
+            if (
+                member in machine.loose and len(effective) > 1
+            ):  # one action may meet what the other has adopted
+                views.append(unpinned._replace(machines=after.machines))
+            if not any(may_stop(it.action, view, node, member) for it in effective for view in views):
                 yield f"O2: {member} was stopped on {node}"
 
 
@@ -85,14 +91,14 @@ def _broken_promises(effective: list[Result], before: View, after: View) -> Iter
         return  # the status is that of before
     broken = [it for it in effective if it.exit_code == 0 and not keeps_promise(it, before, after)]
     for result in broken:
-        if not any(_may_undo(other, result) for other in effective if other not in broken):
+        if not any(_may_undo(other, result, before) for other in effective if other not in broken):
             yield f"O3: exit code 0 is not true of {result.action}"
 
 
-def _may_undo(later: Result, earlier: Result) -> bool:
+def _may_undo(later: Result, earlier: Result, before: View) -> bool:
     roles = {later.action.role, earlier.action.role}
     if earlier.action.verb == "pin" and later.action.verb in ("transfer", "recall", "resign", "rebalance"):
-        return False
+        return earlier.action.role in before.marked("paused")
     return len(roles) == 1 or "" in roles
 
 
@@ -149,7 +155,7 @@ def unrest(view: View) -> Iterator[str]:
 
 
 def work_without_quorum(view: View) -> Iterator[str]:
-    for role in set(ROLES) - set(view.marked("pinned")):
+    for role in set(ROLES) - set(view.marked("pinned")) - view.unheard:
         for node in view.working(role):
             if not view.has_quorum or node not in view.connected:
                 yield f"O5: {role} runs on {node} without a quorum or a pin"

@@ -66,10 +66,9 @@ class Trial:
         self._results += results
         print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
         _check(judges.tracebacks({str(result.action): result.output for result in results}))
+        self._note_unpins(step)
         self._await_rest()
-        pauses = [action.role for action in step.actions if action.verb == "pause"]
-        paused = before.suspended.union(before.marked("paused"), pauses)
-        self.view = self.view._replace(suspended=paused.intersection(self.view.marked("pinned")))
+        self._note_pauses(step, before)
         _check(judges.tracebacks(self._stage.logs()))
         _check(judges.judge_step(results, before, self.view))
 
@@ -102,6 +101,19 @@ class Trial:
             for node in rng.sample(NODES, 2):
                 self.take(Step((service_add(self.view, node, role, line),)), "setup")
 
+    def _note_unpins(self, step: Step) -> None:
+        view = self.view._replace(machines=self._stage.machines())
+        named = {action.role for action in step.actions if action.verb == "unpin"}
+        unpinned = view.unheard.union(role for role in view.marked("pinned") if named & {role, ""})
+        hearing = view.connected if view.has_quorum else ()
+        unheard = frozenset(role for role in unpinned if set(view.working(role)).difference(hearing))
+        self.view = view._replace(unheard=unheard)
+
+    def _note_pauses(self, step: Step, before: View) -> None:
+        pauses = [action.role for action in step.actions if action.verb == "pause"]
+        paused = before.suspended.union(before.marked("paused"), pauses)
+        self.view = self.view._replace(suspended=paused.intersection(self.view.marked("pinned")))
+
     def _await_rest(self) -> None:
         """A status costs much processor time, so it is asked for seldom while the machines stay the same."""
         end_s = time.monotonic() + self.patience_s
@@ -130,12 +142,9 @@ class Trial:
         exit_code, output = self._stage.status(node)
         _check(judges.tracebacks({f"status on {node}": output}))
         status = json.loads(next((line for line in output.splitlines() if line.startswith("{")), "{}"))
-        self.view = View(
-            self._stage.machines(),
-            status if status.get("work") else self.view.status,
-            exit_code,
-            self.view.suspended,
-        )
+        self.view = self.view._replace(machines=self._stage.machines(), exit_code=exit_code)
+        if status.get("work"):
+            self.view = self.view._replace(status=status)
 
 
 def _check(findings: Iterable[str]) -> None:

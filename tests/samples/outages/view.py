@@ -93,6 +93,8 @@ class View(NamedTuple):
     exit_code: int = 0
     suspended: frozenset[str] = frozenset()
     """The pinned roles that may have been paused when the pin came."""
+    unheard: frozenset[str] = frozenset()
+    """The roles that were unpinned while their holder could not hear of it."""
 
     @property
     def on(self) -> list[str]:
