@@ -37,7 +37,8 @@ def is_due(tie: Tie, line: Line, plan: Plan) -> bool:
 def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: Plan) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
-    An adoption of only some members gets a warning, because the check may ask one of the others.
+    The check may ask a member that is yet to start. An adoption, or a line with a start period for that
+    member, then gets a warning.
     """
     assert job.health is not None
     environment = _environment_of_unit(tie) | _role_variables(session, tie, job)
@@ -51,7 +52,7 @@ def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: Plan
     running = {member.partition("/")[0] for member in plan.running}
     missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
     if missing and not _CANNOT_RUN.match(failure):
-        if plan.way is Way.ADOPT:
+        if plan.way is Way.ADOPT or job.health.start_period_s:
             return [f"{failure}. Unless it passes once {missing} is there, polity will stop the service"]
         hint += f". If it needs {missing}, first give this line without its health check"
     raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
