@@ -36,7 +36,8 @@ def _blocked(case: ServiceCase) -> Iterator[Problem]:
         else:
             text = f"{seat.name} is blocked, because its work may still be on {node}"
             hint = (
-                f"{seat.name} starts once {node} has stopped that work. If {node} does not answer, {unblock}"
+                f"{seat.name} starts once {node} has stopped that work. "
+                f"If {node} does not answer, or no longer has the service, {unblock}"
             )
         if node in case.facts.unfit:
             text += f": {case.facts.unfit[node]}"
