@@ -169,6 +169,7 @@ class Draw:
             if line.members & of_other_roles or (other != node and line.members & machine.loose):
                 raise Impossible
         is_in_vain = self._is_stuck(role) or node in self._view.marked("drained")
+        is_in_vain |= self._view.row(role).get("is_stopped", False)
         return service_add(self._view, node, role, line, self._timeout(node, is_in_vain=is_in_vain))
 
     def _tie(self) -> tuple[str, str, Line]:

@@ -43,6 +43,8 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
     role = problem["role"]
     if role not in (*ROLES, *JOBS):
         return
+    if view.is_blocked_by_removal(role) and "no longer has the service" in problem["hint"]:
+        yield polity("service unblock", NODES[0], role, "--yes", role=role)
     nodes = view.having(role)
     if not nodes:
         yield polity("forget", NODES[0], role, role=role)

@@ -184,7 +184,8 @@ def _service_differs(view: View, role: str) -> str:
     if view.exit_code == 0 or state == "starting":
         return "and nothing starts"
     if view.has_problem(role, "blocked"):
-        return "and blocked, although all nodes are there" if view.is_whole else ""
+        has_cause = not view.is_whole or view.is_blocked_by_removal(role)
+        return "" if has_cause else "and blocked, although all nodes are there"
     return f"although {view.standbys(role)} stand by" if view.standbys(role) else ""
 
 

@@ -67,6 +67,7 @@ class Trial:
         print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
         _check(judges.tracebacks({str(result.action): result.output for result in results}))
         self._note_unpins(step)
+        self._note_removals(results)
         self._await_rest()
         self._note_pauses(step, before)
         _check(judges.tracebacks(self._stage.logs()))
@@ -108,6 +109,13 @@ class Trial:
         hearing = view.connected if view.has_quorum else ()
         unheard = frozenset(role for role in unpinned if set(view.working(role)).difference(hearing))
         self.view = view._replace(unheard=unheard)
+
+    def _note_removals(self, results: list[Result]) -> None:
+        warned = [
+            it.action for it in results if it.action.verb == "service remove" and "unblock" in it.output
+        ]
+        removals = self.view.lone_removals | {(action.node, action.role) for action in warned}
+        self.view = self.view._replace(lone_removals=removals)
 
     def _note_pauses(self, step: Step, before: View) -> None:
         pauses = [action.role for action in step.actions if action.verb == "pause"]

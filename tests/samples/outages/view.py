@@ -95,6 +95,8 @@ class View(NamedTuple):
     """The pinned roles that may have been paused when the pin came."""
     unheard: frozenset[str] = frozenset()
     """The roles that were unpinned while their holder could not hear of it."""
+    lone_removals: frozenset[tuple[str, str]] = frozenset()
+    """The node and the role of each `service remove` that has warned of a block."""
 
     @property
     def on(self) -> list[str]:
@@ -122,6 +124,14 @@ class View(NamedTuple):
 
     def has_problem(self, role: str, kind: str) -> bool:
         return any((problem["role"], problem["kind"]) == (role, kind) for problem in self.problems)
+
+    def is_blocked_by_removal(self, role: str) -> bool:
+        """Whether the role waits for a node that has untied it without a quorum."""
+        texts = [it["text"] for it in self.problems if (it["role"], it["kind"]) == (role, "blocked")]
+        nodes = [
+            node for node, removed in self.lone_removals if removed == role and node not in self.having(role)
+        ]
+        return any(node in text for node in nodes for text in texts)
 
     def marked(self, mark: str) -> list[str]:
         """The names that are "pinned", "paused" or "drained"."""
