@@ -23,6 +23,7 @@ from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.tied.deeds import Removal
 from tests.simulation.runs.ties import Care, Mistake, Repair, Script
 
 PIN = Incident(5.0, "n0", Care.PIN)
@@ -198,3 +199,15 @@ def a_disk_pin_waits_for_no_earlier_work(patch):
     patch.setattr(pin_cases, "obstacle_to_request", lambda *_: None)
     patch.setattr(WorkLock, "_has_lapsed", lambda *_: True)
     patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())
+
+
+@bug(_finds("G6", PIN, Incident(12.0, "n0", Removal.STEP_DOWN)))
+def a_pinned_supervisor_steps_down(patch):
+    shipped = working._obeying
+
+    def obeying(decision, facts):
+        if facts.pending:
+            decision = decision._replace(state=decision.state._replace(mode=Mode.RUNNING))
+        return shipped(decision, facts)
+
+    patch.setattr(working, "_obeying", obeying)

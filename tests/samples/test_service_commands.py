@@ -17,6 +17,8 @@ moment() {
     echo >>/run/moments
     if [ "$AT" = "$1" ] || [ "$AT" = "$(wc -l </run/moments)" ]; then eval "$ACTION" >&2; fi
 }
+# $AT may also be a unit: that moment is the question whether it is active.
+if [ "$*" = "show --property=Id,ActiveState -- $AT" ]; then eval "$ACTION" >&2; fi
 case $1 in show* | cat | list-*) exec /bin/systemctl "$@" ;; esac
 moment before-$1
 /bin/systemctl "$@" || exit
@@ -96,10 +98,10 @@ def test_a_pin_refuses_changes_and_a_removal_leaves_no_block(site, db1):
 
 @pytest.mark.release
 def test_a_removal_gives_way_to_a_late_pin(site, db1):
-    started(site, "late")
+    before = started(site, "late")
     db1.do("polity service add late")
-    assert disturbed(db1, "service remove late", "before-stop", "polity pin late").returncode == 3
-    assert running(site, "late") is db1
+    assert disturbed(db1, "service remove late", "late.service", "polity pin late").returncode == 3
+    assert pid(db1, "late") == before
     db1.do("polity unpin late; polity service remove late")
 
 

@@ -18,6 +18,7 @@ from polity_cli.units.members.members import Members
 from polity_cli.units.members.removal import BLOCKED_S, Removal
 from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_error, state_of
 from polity_cli.units.supervisor import control
+from polity_cli.units.supervisor.rules import obedience
 from polity_cli.units.tie import Tie
 
 _RETURN_S = 30.0
@@ -39,6 +40,8 @@ def stop_supervisor(tie: Tie, cause: str) -> None:
     before.check_unblocked()
     running = [unit for unit in members.definition.units if is_active(unit)]
     control.note_stop_cause(tie, cause)
+    if before.holds and before.takes_orders:
+        _step_down(tie, before)
     stopping = run_in_thread("polity stop", partial(_stop_unit, tie))
     Stop().wait(members.definition.patience_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
@@ -56,7 +59,20 @@ def stop_supervisor(tie: Tie, cause: str) -> None:
         _give_way_to_pin(tie, before, running)
 
 
+def _step_down(tie: Tie, supervisor: SupervisorState) -> None:
+    """Let the supervisor decide between this stop and a pin of the same moment. Raises Pinned."""
+    with suppress(TimeoutError):
+        if not control.order(tie, control.Verb.STEP_DOWN, Deadline(obedience.PATIENCE_S)):
+            return
+    try:
+        supervisor.check_unpinned()
+    except Pinned:
+        control.note_stop_cause(tie, "")
+        raise
+
+
 def _give_way_to_pin(tie: Tie, supervisor: SupervisorState, stopped: list[str]) -> None:
+    """Honour a pin that has come to a standby, or to a supervisor that is too old to step down."""
     try:
         supervisor.check_unpinned()
     except Pinned as error:

@@ -23,7 +23,7 @@ from polity_cli.system.threads import start_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import Inheritance
-from polity_cli.units.supervisor.orders import LetGo, Orders, Replace
+from polity_cli.units.supervisor.orders import LetGo, Orders, Replace, StepDown
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.tie import Line, Tie
@@ -42,6 +42,7 @@ _RETRY_S = 0.1
 class Verb(StrEnum):
     RELOAD = "reload"
     LET_GO = "let go"
+    STEP_DOWN = "step down"
 
 
 class Control:
@@ -81,6 +82,7 @@ class Control:
     def stop_cause(self) -> str:
         """Return who has stopped the members or the supervisor. This asks systemd, so it may take long."""
         if noted := read(_cause_file(self._tie)):
+            note_stop_cause(self._tie, "")  # the command may have been killed, and this process lives on
             return noted
         with suppress(Unfit):
             if systemd.show(["shutdown.target"], ["Job"])[0]["Job"]:
@@ -115,6 +117,8 @@ class Control:
                         on_reload_error(error)
                     case Verb.LET_GO:
                         error = self.orders.submit(LetGo())
+                    case Verb.STEP_DOWN:
+                        error = self.orders.submit(StepDown())
                     case _:
                         error = "the supervisor does not know this order"
                 caller.send((error or _OK).encode(errors="replace"))

@@ -24,16 +24,23 @@ class LetGo:
     """Give up role and lock, and leave the members running. No other node may have the tie."""
 
 
+class StepDown:
+    """End the term as after a person's stop, unless the work is pinned. A later pin then comes too late."""
+
+
+AnyOrder = Replace | LetGo | StepDown
+
+
 class Orders:
     """Holds one order at a time. `wake` tells the supervisor of it, and must not block."""
 
     def __init__(self) -> None:
-        self.pending: Replace | LetGo | None = None
+        self.pending: AnyOrder | None = None
         self.wake: Callable[[], object] = lambda: None
         self._finished = Stop()
         self._error = ""
 
-    def submit(self, order: Replace | LetGo) -> str:
+    def submit(self, order: AnyOrder) -> str:
         """Wait for the supervisor, and return why it has failed, or "". A replacement ends this thread."""
         finished = self._finished = Stop()
         self.pending = order

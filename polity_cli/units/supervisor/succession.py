@@ -17,7 +17,7 @@ from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import Node
-from polity_cli.units.supervisor.orders import LetGo, Replace
+from polity_cli.units.supervisor.orders import AnyOrder, Replace
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import obedience
@@ -44,9 +44,9 @@ class Succession:
             self._pending = OrderFacts(order, boottime_s(), self._obstacle_to_restart(order))
         return self._pending
 
-    def _obstacle_to_restart(self, order: Replace | LetGo) -> str:
+    def _obstacle_to_restart(self, order: AnyOrder) -> str:
         """Return why the members could not start again under the new line, or ""."""
-        if isinstance(order, LetGo) or not order.restart_cause:
+        if not isinstance(order, Replace) or not order.restart_cause:
             return ""
         try:
             self._node.fences[Fence(order.fence or Fence.NONE)].timeout_s()

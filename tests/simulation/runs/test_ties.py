@@ -5,7 +5,7 @@ import pytest
 from polity_cli.system.log import logger
 from tests.simulation.runs.member_schedules import draw_backups, draw_members
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Deed
+from tests.simulation.runs.tied.deeds import Deed, Removal
 from tests.simulation.runs.tied.units import REQUIRED, Habits
 from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
 
@@ -133,6 +133,12 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 def test_random_cold_backups_break_no_promise(seed):
     lines = play(draw_backups(seed)).environment.lines
     assert any(line.endswith(".service is dead") for line in lines)
+
+
+@pytest.mark.parametrize(("at_s", "stops"), [(8.999, ["n0"]), (9.005, ["n0"]), (12.0, [])])
+def test_a_removal_and_a_pin_never_both_act_on_one_node(at_s, stops):
+    done = play(Script((PIN._replace(at_s=9.0), Incident(at_s, "n0", Removal.STEP_DOWN)), stops_s=(0.1,)))
+    assert (done.stops, done.pins) == (stops, 1)
 
 
 def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):

@@ -40,7 +40,7 @@ from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
 from tests.simulation.runs.tied import deeds, seams
-from tests.simulation.runs.tied.deeds import Backup, Deed
+from tests.simulation.runs.tied.deeds import Backup, Deed, Removal
 from tests.simulation.runs.tied.machine import Machine
 from tests.simulation.runs.tied.units import Habits
 from tests.simulator.electorates import ROLE
@@ -239,6 +239,8 @@ class Ties(Simulation):
                 machine.systemd.call_later(0, partial(deeds.do, machine, kind, *incident.to))
             case Backup() if was_up:
                 machine.systemd.call_later(0, partial(deeds.back_up, machine, kind, *incident.to))
+            case Removal.STEP_DOWN if was_up:
+                deeds.step_down(machine)
             case Act.DRAIN:
                 self._order(Verb.DRAIN, other, node)
             case Act.PAUSE if not any(it.order.verb is Verb.PAUSE for it in self._operators):

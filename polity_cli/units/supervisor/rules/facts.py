@@ -7,7 +7,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.duty import MemberFacts
-from polity_cli.units.supervisor.orders import LetGo, Replace
+from polity_cli.units.supervisor.orders import AnyOrder
 from polity_cli.units.supervisor.rules.decision import Errand, Timers
 
 
@@ -85,7 +85,7 @@ class Trouble(NamedTuple):
 
 
 class OrderFacts(NamedTuple):
-    order: Replace | LetGo
+    order: AnyOrder
     since_s: float
     error: str = ""
     """Why it cannot be carried out with the role."""

@@ -1,7 +1,8 @@
 """When a supervisor carries out an order, and when it refuses one. No order waits for long in any mode."""
 
 from polity_cli.run.job import Bounds
-from polity_cli.units.supervisor.orders import Replace
+from polity_cli.units.supervisor.orders import Replace, StepDown
+from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Errand
 from polity_cli.units.supervisor.rules.facts import Facts, Lease
 
@@ -18,6 +19,8 @@ def answered_in_time(decision: Decision, facts: Facts) -> Decision:
     is_taken_up = decision.replaces or decision.answer is not None or decision.state.stopping.is_for_order
     if facts.pending is None or is_taken_up:
         return decision
+    if isinstance(facts.pending.order, StepDown) and decision.state.mode is Mode.STOPPING:
+        return decision._replace(answer="")
     if facts.now_s < facts.pending.since_s + PATIENCE_S:
         return decision.waking_by(facts.pending.since_s + PATIENCE_S)
     return decision._replace(answer=f"the supervisor is busy: it {decision.showing.text}")

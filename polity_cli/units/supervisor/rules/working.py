@@ -12,7 +12,7 @@ from polity_cli.units.members import starts
 from polity_cli.units.members.duty import Duty, Wish
 from polity_cli.units.members.judge import Ending
 from polity_cli.units.members.starts import Progress, Stage, Step
-from polity_cli.units.supervisor.orders import LetGo
+from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, ending, obedience
 from polity_cli.units.supervisor.rules.decision import (
@@ -225,7 +225,7 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
         return decision
     state = decision.state
     order, _, error = facts.pending
-    if isinstance(order, LetGo):
+    if not isinstance(order, Replace):
         cause = "the tie is being removed"
     else:
         cause = "--max is lower" if obedience.loses_seat(facts) else order.restart_cause
@@ -235,6 +235,8 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
         error = f"{facts.job.role} is pinned to this node, so polity neither moves nor stops it"
     if error:
         return decision._replace(answer=error)
+    if isinstance(order, StepDown):
+        return ending.stop_work(state._replace(stopped_s=facts.members.now_s), facts, ending.ASKED, cause)
     if isinstance(order, LetGo):
         stopping = Stopping(
             ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True

@@ -7,7 +7,7 @@ from math import inf
 
 from polity_cli.errors import Unfit
 from polity_cli.units import job_lock
-from polity_cli.units.supervisor.orders import LetGo, Replace
+from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import APPENDED
 
@@ -39,6 +39,10 @@ class Deed(Enum):
 class Backup(Enum):
     COLD = "a job of --with stops, and later starts,"
     BROKEN = "a job of --with stops, and ends without starting,"
+
+
+class Removal(Enum):
+    STEP_DOWN = "`service remove` has its supervisor step down, and is killed"
 
 
 _TROUBLES = {
@@ -90,6 +94,12 @@ def back_up(machine, backup, target):
     if backup is Backup.COLD:
         machine.systemd.call_later(_COPY_S, partial(do, machine, Deed.START, target))
     machine.systemd.call_later(_COPY_S + 0.001 if backup is Backup.COLD else 0.001, job.close)
+
+
+def step_down(machine):
+    if machine.program.takes_orders:
+        machine.judge.may_be_stopped = True
+        machine.program.submit(StepDown())
 
 
 def reload(machine, lease_s, fence=None):
