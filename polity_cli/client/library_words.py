@@ -42,6 +42,8 @@ PHRASES = {
     "a later command may still complete it": "a later operation may still complete it",
     "running the same command again settles it": "the same call settles it",
     "run the command as the owner of the folder": "run the program as the owner of the folder",
+    "leave out --on": "name no node",
+    "another node with --on": "another node",
     "wait longer with --timeout": "give a longer timeout_s",
     "the role anyway with --force": "the role anyway with force=True",
     "--force stops ": "force=True stops ",

@@ -170,7 +170,7 @@ def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
     if _has_given_way_to_pin(session, role, deadline):
         raise Pinned(
             f"{role} was pinned during its pause, so somebody may be at work on its disk",
-            hint=f"once that maintenance is over, run `{unpin_words(role)}`, and then this command again",
+            hint=f"once that maintenance is over, run `{unpin_words(role)}`, and then try again",
         )
 
 

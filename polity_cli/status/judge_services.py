@@ -152,7 +152,7 @@ def _stopped_for_job(case: ServiceCase) -> Iterator[Problem]:
     role = case.facts.role
     for node, work, *_ in case.facts.reported:
         if work.is_running and work.is_down and not work.is_pinned:
-            text = f"{role} is stopped on {node}, while a job of --with runs there"
+            text = f"{role} is stopped on {node}, while a job runs with it"
             hint = "`polity job list` shows the job. The role moves if it ends without starting the service"
             yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
 

@@ -133,6 +133,7 @@ class Tied:
         with self._stepping:
             self._is_pinned = is_pinned
             self._progress = self._all_due()
+            self.group.look_again()
         self._wakeup.wake()
 
     def abandon(self):

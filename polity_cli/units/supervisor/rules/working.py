@@ -104,6 +104,9 @@ def pinned(state: State, facts: Facts) -> Decision | Transition:
     step = Step(state.progress)
     if facts.members.look is not None and facts.members.is_current:
         step = starts.next_pinned_step(state.progress, facts.members.look, facts.members.now_s)
+    if _may_unpin(role, lock) and facts.timers.wanted != timers:
+        # An earlier look could show a unit as running that a person has stopped under the pin.
+        step = step._replace(wish=step.wish._replace(looks_again=True))
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned)
     if lock.tenure.is_pinned:
         decision = decision.with_errand(Errand.READ_PIN)

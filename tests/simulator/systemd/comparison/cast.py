@@ -25,7 +25,7 @@ class Cast:
             "web": f"{prefix}-web.service",
             "other": f"{prefix}-other.service",
         }
-        self.permits = [self.tie.permit, self.tie.turn(1)]
+        self.permits = [self.tie.permit, self.tie.turn(0), self.tie.turn(1)]
         self._definition = Definition(prefix, (self.names["disk"], self.names["web"]))
         self._extras = extras
 
