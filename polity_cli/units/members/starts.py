@@ -97,6 +97,8 @@ def stopped_s(progress: Progress, look: Look) -> float:
 
     A stop counts from its beginning, since the term may end before it does. One during a job is the job's.
     """
+    if all(map(is_up, look.states.values())):  # a holder asks this at each renewal
+        return 0.0
     stopped = _stopped_services(_accept(progress, look).progress, look)
     if stopped and all(stop_began_s(look.states[unit]) > look.job_until_s for unit in stopped):
         return tried_s(look.definition, look.states)
