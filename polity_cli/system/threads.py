@@ -5,8 +5,10 @@ process from exiting. Daemon threads do not.
 """
 
 import _thread
+import atexit
 import os
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
@@ -15,13 +17,21 @@ from polity_cli.system.greenlets import run_until_fork
 
 T = TypeVar("T")
 
+_LONGEST_START_S = 1.0
+_starting: set[object] = set()
+"""Has an entry for each thread that exists, but has not run yet."""
+
 
 def start_thread(name: str, function: Callable[..., object], *args: object) -> threading.Thread:
     """Call `function` in a new daemon thread. An exception goes to `threading.excepthook`."""
     thread = threading.Thread(
         target=run_until_fork, args=(os.getpid(), function, *args), name=name, daemon=True
     )
-    thread.start()
+    try:
+        _starting.add(thread)
+        thread.start()
+    finally:
+        _starting.discard(thread)
     return thread
 
 
@@ -32,9 +42,16 @@ def start_thread_atomically(name: str, function: Callable[..., object], *args: o
         try:
             start_thread(name, function, *args)
         except RuntimeError:  # this was the last thread to be had
+            _starting.discard(start)
             function(*args)
+        _starting.discard(start)
 
-    _thread.start_new_thread(run_until_fork, (os.getpid(), start))
+    try:
+        _starting.add(start)
+        _thread.start_new_thread(run_until_fork, (os.getpid(), start))
+    except BaseException:
+        _starting.discard(start)
+        raise
 
 
 def shared_future() -> Future[T]:
@@ -59,3 +76,15 @@ def complete(future: Future[T], function: Callable[[], T]) -> None:
         future.set_exception(error)
     else:
         future.set_result(result)
+
+
+def _await_starts() -> None:
+    """Let new threads begin before the interpreter ends. Python before 3.11.6 would crash (gh-108987)."""
+    until_s = time.monotonic() + _LONGEST_START_S
+    while _starting and time.monotonic() < until_s:
+        time.sleep(0.001)
+
+
+atexit.register(_await_starts)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_starting.clear)
