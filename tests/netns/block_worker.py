@@ -51,7 +51,7 @@ class Worker:
             time.sleep(0.05)
 
     def _hold(self, polity, number):
-        self._holds[number] = polity.hold(ROLE, lease_s=LEASE_S, kill=self._options.kill)
+        self._holds[number] = polity.hold(ROLE, lease_s=self._options.lease, kill=self._options.kill)
         return self._holds[number]
 
     def _run_thread(self, polity, number):
@@ -115,6 +115,7 @@ if __name__ == "__main__":
     parser.add_argument("name")
     parser.add_argument("folder", type=Path)
     parser.add_argument("--bug", choices=BUGS)
+    parser.add_argument("--lease", type=int, default=LEASE_S)
     for flag in ("--tasks", "--nobody", "--kill"):
         parser.add_argument(flag, action="store_true")
     arguments = parser.parse_args()

@@ -66,11 +66,11 @@ def judge(steps):
 
 
 class BlocksStorm:
-    def __init__(self, cluster, children, folder, bug):
+    def __init__(self, cluster, children, folder, options):
         self._cluster = cluster
         self._children = children
         self._folder = folder
-        self._options = ("--bug", bug) if bug else ()
+        self._options = options
         self._processes = {}
         folder.chmod(0o755)
         (folder / "steps").touch()
@@ -91,6 +91,17 @@ class BlocksStorm:
             victim = self._wait_for_step("a block to stay", since_s, lambda step: True)
             with getattr(self, f"_{fault}")(victim):
                 self._wait_for_step(f"a successor after {fault}", 0, lambda step: step.term > victim.term)
+
+    def transfer_unnoticed(self):
+        """Transfer the role from a block that cannot hear of it, until that block and its successor work.
+
+        A block that hears of it may be gone before the fastest successor begins.
+        """
+        with self._told("stay"):
+            victim = self._wait_for_step("a block to stay", boottime_s() + 0.2, lambda step: True)
+            with self._partition(victim), self._transfer(victim):
+                later = self._wait_for_step("a successor", 0, lambda step: step.term > victim.term)
+                self._wait_for_step("further work", later.at_s + 0.5, lambda step: True)
 
     @contextmanager
     def _recall(self, victim):
@@ -180,10 +191,11 @@ def _node_of(worker):
 
 
 @contextmanager
-def blocks_storm(folder, bug=""):
+def blocks_storm(folder, *options):
+    """`options` are those of each program."""
     with NetCluster(3) as cluster, closing(Children()) as children:
         assert cluster["n1"].polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
-        storm = BlocksStorm(cluster, children, folder, bug)
+        storm = BlocksStorm(cluster, children, folder, options)
         try:
             storm.wait_for_all()
             yield storm

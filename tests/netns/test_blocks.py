@@ -18,9 +18,8 @@ def test_no_two_blocks_work_at_once_during_faults(networks, tmp_path):
 
 @pytest.mark.slow
 def test_the_judge_finds_a_successor_that_does_not_wait(networks, tmp_path):
-    with blocks_storm(tmp_path, "no wait for the earlier block") as storm:
-        for _ in range(3):
-            storm.strike("transfer")
+    with blocks_storm(tmp_path, "--bug", "no wait for the earlier block", "--lease", "30") as storm:
+        storm.transfer_unnoticed()
     with pytest.raises(Overlap, match="comes after"):
         judge(storm.steps())
 

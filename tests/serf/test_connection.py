@@ -504,8 +504,15 @@ def line():
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
     theirs.sendall(encode({"Seq": 1, "Error": ""}))
+    shipped = connection._open_socket
+    caller = threading.get_ident()
+
+    def open_socket(addr, deadline):
+        """A background thread of an earlier test may still reconnect, and would close our socket."""
+        return ours if threading.get_ident() == caller else shipped(addr, deadline)
+
     with pytest.MonkeyPatch.context() as patch, theirs:
-        patch.setattr(connection, "_open_socket", lambda addr, deadline: ours)
+        patch.setattr(connection, "_open_socket", open_socket)
         with SerfClient(timeout_s=2.0) as client:
             yield client, theirs
 
