@@ -107,6 +107,15 @@ class Confirmer:
                 beater.roles = tuple(role for role in beater.roles if role is not self)
                 beater.changed.set()
 
+    def hurry(self) -> None:
+        """Confirm the role without waiting for its next turn. Any thread may call this."""
+        self.due_s = boottime_s()
+        if renewer := self._renewer:
+            renewer.hurry()
+        with _lock:
+            if beater := _beaters.get(self._key):
+                beater.changed.set()
+
     @property
     def _key(self) -> _Key:
         return self.held.client, self.held.node, self.held.electorate.polity

@@ -29,6 +29,8 @@ class Renewals:
         self.held = held
         self.holder = holder
         self.other_tenure: Tenure | None = None
+        self.confirmed_s = held.confirmed_s
+        """The time of the latest query whose answer has named this tenure."""
         self._wake = wake
         self._tolerates = tolerates
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
@@ -45,6 +47,8 @@ class Renewals:
             asked_s, answer = self._answers.popleft()
             if isinstance(answer, PolityError) or not self._sets_aside(answer):
                 self.holder.on_answer(asked_s, answer, boottime_s())
+            if isinstance(answer, Tenure) and self.held.is_held_in(answer):
+                self.confirmed_s = max(self.confirmed_s, asked_s)
         order = self.holder.step(boottime_s())
         if order is not self._order:
             self._order = order

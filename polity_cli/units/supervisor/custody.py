@@ -35,6 +35,8 @@ class Custody:
         self._is_owed = False
         self._kept_name: str | None = None
         """Of a lock that is still pinned to this node, although its work is gone."""
+        self._pin_seen_s: dict[int, float] = {}
+        """When the latest pin became known here, by its term."""
         self._news = ""
         self._failures = 0
         fence = node.armed_fence() or node.fence
@@ -50,8 +52,9 @@ class Custody:
     def cover(self, deadline_s: float) -> Cover:
         return Cover(deadline_s - self.bounds.grace_s, self.bounds, self.timeout_s)
 
-    def facts(self) -> LockFacts:
-        self._apply_renewals()
+    def facts(self, role: Renewals | None) -> LockFacts:
+        """Take the latest answers. `role` is given while the work runs without a pin."""
+        self._apply_renewals(role)
         return LockFacts(
             lease=lease_of(self.renewals) if self.renewals else None,
             lapses=self._node.fence.lapses,
@@ -92,7 +95,7 @@ class Custody:
             self._kept_name = lock_of(seat)
             self._node.waker.wake()
 
-    def _apply_renewals(self) -> None:
+    def _apply_renewals(self, role: Renewals | None) -> None:
         """Take the latest answers, and follow the lock into a later tenure of this node."""
         renewals = self.renewals
         if renewals is None:
@@ -100,9 +103,23 @@ class Custody:
         renewals.step()
         renewals.holder.take_notices()  # discarded, because the role's `Holder` gives the same notices
         later = renewals.other_tenure
-        if later is not None and not renewals.holder.lost:
-            logger.debug("%s: follows its lock to %s", self._node.job.role, later)
-            self.renewals = renewals.continued_in(later)
+        if later is None or renewals.holder.lost:
+            return
+        if later.is_pinned and role is not None and self._may_have_moved(role, later):
+            return
+        logger.debug("%s: follows its lock to %s", self._node.job.role, later)
+        self.renewals = renewals.continued_in(later)
+
+    def _may_have_moved(self, role: Renewals, pin: Tenure) -> bool:
+        """Return whether it is still unknown if the role was here when the pin was decided, and find out.
+
+        A transfer that has seen no pin has succeeded, and the pinned work must not take that role back.
+        """
+        if pin.term not in self._pin_seen_s:
+            self._pin_seen_s = {pin.term: boottime_s()}
+            role.confirmer.hurry()
+        role.step()
+        return not role.holder.lost and role.confirmed_s < self._pin_seen_s[pin.term]
 
     def _continues_in(self, tenure: Tenure) -> bool:
         """Whether a tenure is a step of a pin. Only this process proposes the step that has a lease."""

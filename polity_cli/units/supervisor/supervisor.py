@@ -117,7 +117,7 @@ class Supervisor:
         trouble = self._trouble()
         pending = self._succession.pending()
         members = node.group.facts()
-        lock = self._custody.facts()
+        lock = self._custody.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
         return Facts(
             role=self._role.facts(),
             now_s=boottime_s(),

@@ -3,8 +3,11 @@
 import pytest
 
 from polity_cli.maintenance import pin_cases
+from polity_cli.run import pins
+from polity_cli.run.renewals import Renewals
 from polity_cli.run.reporter import Reporter
-from tests.simulation.runs.plan import Incident, Kind
+from polity_cli.units.supervisor.custody import Custody
+from tests.simulation.runs.plan import ROLE, Incident, Kind
 from tests.simulation.runs.tied.deeds import Deed
 from tests.simulation.runs.tied.units import Habits
 from tests.simulation.runs.ties import Act, Care, Repair, Script, draw_disk, play
@@ -119,3 +122,29 @@ def test_pin_all_names_the_paused_service_that_it_leaves_alone():
     done = _play(PAUSE, Incident(8.0, "n2", Repair.PIN_ALL))
     assert done.complaints[0].endswith("is paused, and is not pinned")
     assert not _starts_after(done, 4.0)
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_a_late_pin_does_not_undo_a_transfer(monkeypatch, has_bug):
+    """The transfer comes between the checks of the pin and its write. The holder hears of the pin first."""
+    shipped_pin, shipped_put = pins.pin, Renewals.put
+    withheld = []
+
+    def transfer_and_pin(session, *arguments):
+        monkeypatch.setattr(pins, "pin", shipped_pin)
+        session.transfer(ROLE, "n1")
+        return shipped_pin(session, *arguments)
+
+    def put(renewals, asked_s, answer):
+        if renewals.held.node == "n0" and getattr(answer, "holder", "") == "n1":
+            withheld.append(asked_s)
+            if asked_s < withheld[0] + 0.5:
+                return
+        shipped_put(renewals, asked_s, answer)
+
+    monkeypatch.setattr(pins, "pin", transfer_and_pin)
+    monkeypatch.setattr(Renewals, "put", put)
+    if has_bug:
+        monkeypatch.setattr(Custody, "_may_have_moved", lambda *_: False)
+    done = _play(Incident(6.0, "n2", Repair.PIN_ALL))
+    assert (done.pins, _starts_after(done, 6.0)) == (1, [] if has_bug else ["n1"])
