@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import click
@@ -24,7 +24,7 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.setup import admission, health_trial, install, uninstall
+from polity_cli.units.setup import admission, health_trial, install, rivals, uninstall
 from polity_cli.units.setup.outcome import Outcome, await_outcome
 from polity_cli.units.setup.plan import Plan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
@@ -138,11 +138,16 @@ def _carry_out(
         if plan.running or plan.cause:
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
+        known = rivals.members_so_far(tie, definition.role)
         install.add(tie, definition, changes, plan)
     for path in changes.written:
         terminal.say(f"wrote {path}")
     deadline = Deadline(invocation.options.timeout)
     outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
+    if outcome is Outcome.RUNNING and rivals.has_new_exclusive(definition, known):
+        invocation.restart_clock()
+        with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
+            rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
     if plan.way is Way.ADOPT and outcome is Outcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)

@@ -13,7 +13,7 @@ from polity_cli.errors import Unfit
 from polity_cli.setup.files import Changes, NewFile, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
-from polity_cli.system import files, systemd
+from polity_cli.system import files, processes, systemd
 from polity_cli.voter.identity import Identity
 
 Command = tuple[str, ...]
@@ -57,6 +57,8 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: Changes) -> Step
     elif agent is not None and not steps.by_hand:
         # A leased command survives a restart of Serf or of the agent, but not of both at once.
         steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
+        # So an interrupted run may have written the settings below a running agent.
+        is_outdated |= processes.predates(agent.pid, machine.paths.config)
         if is_outdated or needs_start or not agent.pid:
             steps.agent.append(("restart", AGENT_UNIT))
     elif not is_agent_up(changes.settings, node.name):

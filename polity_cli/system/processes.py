@@ -6,10 +6,12 @@ import os
 import shlex
 import shutil
 import stat
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import NotStarted
+from polity_cli.system.clock import boottime_s
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -86,6 +88,18 @@ def state_of(pid: int) -> str:
             return file.read().rpartition(")")[2].split()[0]
     except _GONE_OR_HIDDEN:
         return "" if session_of(pid) is None else "?"
+
+
+def predates(pid: int, path: str) -> bool:
+    """Return whether a process is known to have started before the latest change of a file."""
+    try:
+        file_age_s = time.time() - os.stat(path).st_mtime
+        with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+            ticks = int(file.read().rpartition(")")[2].split()[19])  # `starttime` of proc(5)
+    except OSError:
+        return False
+    latest_start_s = (ticks + 1) / os.sysconf("SC_CLK_TCK")
+    return 0 <= file_age_s < boottime_s() - latest_start_s
 
 
 def is_running(pid: int) -> bool:

@@ -1,5 +1,6 @@
 """`polity service add` and `remove` with systemd: refused, interrupted, and beside other commands."""
 
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import pytest
@@ -140,3 +141,22 @@ def test_the_same_command_finishes_after_a_kill_at_each_step(site, db1, keeps_ru
         if not (add_was_killed or remove_was_killed):
             break
     assert moment > 4
+
+
+def test_add_notices_that_another_role_has_got_its_address_at_the_same_moment(site, db1):
+    meet = "touch /run/shared/checked; until [ -e /run/shared/added ]; do sleep 0.2; done"
+    add = "service add --ip 10.0.0.77/24 --timeout 40 --role"
+    with ThreadPoolExecutor() as pool:
+        late = pool.submit(disturbed, db1, f"{add} late", 1, meet)
+        site["db2"].do("until [ -e /run/shared/checked ]; do sleep 0.2; done")
+        site["db2"].do(f"polity {add} early; touch /run/shared/added")
+        done = late.result()
+    assert (done.returncode, "at the same moment" in done.stderr) == (8, True), done
+    db1.do("polity service remove late")
+    site["db2"].do("polity service remove early")
+
+
+def test_init_restarts_an_agent_that_an_interrupted_run_has_left_with_old_settings(db1):
+    db1.install("/etc/polity/polity.toml", "")
+    assert answer(db1, "init")["commands"] == ["systemctl restart polity.service"]
+    assert answer(db1, "init")["commands"] == []

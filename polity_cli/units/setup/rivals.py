@@ -8,7 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, Fence, is_mount
@@ -26,7 +26,7 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
     role = session.name_of(definition.role, deadline=deadline)
     use = uses.read(session, role, deadline)
     reports = read_reports(session)
-    known = _members_so_far(tie, definition.role)
+    known = members_so_far(tie, definition.role)
     if not known:
         check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
     reports.pop(session.node, None)  # its files say more, and `choose_tie` has read them
@@ -38,9 +38,7 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
     exclusive = (*definition.addresses, *definition.mounts)
     if not exclusive:
         return []
-    own = WorkReport(role=role, members=definition.members, fence=definition.fence or Fence.NONE)
-    own = Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
-    warnings = list(check_members(own, ties, known))
+    warnings = list(check_members(_report_of(role, definition), ties, known))
     # A node that has left may only be rebooting.
     silent = {node.name for node in session.members()} - {session.node, *reports}
     if silent:
@@ -51,7 +49,37 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
     return warnings
 
 
-def _members_so_far(tie: Tie, role: str) -> set[str]:
+def check_no_race(
+    session: Session, definition: Definition, known: Collection[str], deadline: Deadline
+) -> None:
+    """Raise Unfit if another role has got a new member since `check`. Raises PolityError.
+
+    Call this once the tie is in this node's report. Of two lines at the same moment, one then sees the other.
+    """
+    role = session.name_of(definition.role, deadline=deadline)
+    reports = read_reports(session, fresh_s=None, deadline=deadline)
+    reports.pop(session.node, None)
+    try:
+        list(check_members(_report_of(role, definition), ties_by_role(reports), known))
+    except BadInput as error:
+        raise Unfit(
+            f"{definition.text} is tied to {role}, but another line was added at the same moment: {error}",
+            hint="remove one of the two with `polity service remove`, on its node",
+        ) from None
+
+
+def has_new_exclusive(definition: Definition, known: Collection[str]) -> bool:
+    """Return whether the line has a disk or address that is not `known` here."""
+    exclusive = (*definition.addresses, *definition.mounts)
+    return any(member.partition("/")[0] not in known for member in exclusive)
+
+
+def _report_of(role: str, definition: Definition) -> WorkReport:
+    own = WorkReport(role=role, members=definition.members, fence=definition.fence or Fence.NONE)
+    return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
+
+
+def members_so_far(tie: Tie, role: str) -> set[str]:
     before = tie.definition()
     if not tie.command() or before.role != role:
         return set()
