@@ -218,6 +218,7 @@ class Host:
         self._is_other = tree is not None
         disk = folder / self.name
         disk.mkdir()
+        self._disk_path = disk
         self._words = [disk, self.name, sys.prefix, shared, _UNITS, _TARGETS, tree, SAMPLES.parent]
         with self._log.open("w") as log:
             keep = ["unshare", "--mount", "/bin/sh", "-c", _DISK, "disk", str(disk)]
@@ -318,6 +319,13 @@ class Host:
         with contextlib.suppress(FileNotFoundError):
             return Path(f"/proc/{self.pid}/root{path}").read_text(errors="replace")
         return ""
+
+    def erase_state(self) -> None:
+        """Empties polity's state directory, while the host is off."""
+        assert not self.is_on, f"{self.name} is on"
+        for path in Path(f"/proc/{self._disk.pid}/root{self._disk_path}/var/new/lib/polity").glob("polity@*"):
+            if not path.is_dir():
+                path.unlink()
 
     def runs(self, unit: str, words: str) -> bool:
         """Whether a process of this unit runs this command line."""

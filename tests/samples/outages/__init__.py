@@ -5,11 +5,13 @@
 | `view` | what is seen of the hosts, and what `polity status` says |
 | `steps` | actions, steps and their results |
 | `draws` | chooses the next step |
+| `procedures` | chooses the steps of a rename, a rescue and the like |
 | `healing` | chooses the steps that bring all work back |
 | `stage` | sets the hosts up, and carries actions out |
 | `observer` | reads processes, mounts, addresses and files from outside |
 | `status_server` | runs `polity status` on a host, cheaply |
-| `contracts` | what each action promises, may stop and may change |
+| `promises` | what exit code 0 of each command means |
+| `contracts` | what each action may stop and may change |
 | `judges` | compares all that |
 | `trial` | the order: act, wait, judge |
 | `rejoining` | a trial of its own: outages of the majority, while Serf forgets its members |

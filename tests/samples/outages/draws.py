@@ -8,8 +8,22 @@ and unblocks no node that still works.
 import random
 
 from tests.samples.outages.contracts import OUTAGES
-from tests.samples.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, shell
-from tests.samples.outages.view import ADDRESSES, ELECTED, JOBS, NODES, ROLES, SERVICES, UNITS, Line, View
+from tests.samples.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
+from tests.samples.outages.view import (
+    ADDRESSES,
+    COLD,
+    ELECTED,
+    JOBS,
+    JOBS_WITH_DB,
+    LOCK,
+    NODES,
+    POOL,
+    ROLES,
+    SERVICES,
+    UNITS,
+    Line,
+    View,
+)
 
 _KILL_AND_AWAIT = """unit={unit}; pid() {{ systemctl show -P MainPID "$unit"; }}; old=$(pid)
 [ "$old" -gt 0 ] && kill -9 "$old" && while [ $(pid) = "$old" -o $(pid) = 0 ]; do sleep 0.3; done"""
@@ -20,14 +34,19 @@ class Impossible(Exception):
 
 
 def draw_step(rng: random.Random, view: View) -> Step:
+    first = Draw(rng, view).action()
+    return draw_manner(rng, view, first, favourite="db" if first.role == COLD else first.role)
+
+
+def draw_manner(rng: random.Random, view: View, first: Action, favourite: str) -> Step:
+    """Leaves an action alone, interrupts it, or adds a second one, mostly for the `favourite` role."""
     manner = rng.choices(["plain", "SIGINT", "SIGKILL", "pair"], [55, 10, 12, 23])[0]
     delay_s = round(0.003 * 300 ** rng.random(), 3)
-    first = Draw(rng, view).action()
     if manner == "plain" or not first.is_polity:
         return Step((first,))
     if manner != "pair":
         return Step((first,), manner, delay_s)
-    second = Draw(rng, view, favourite=first.role).action()
+    second = Draw(rng, view, favourite).action()
     if _may_overlap(first, second):
         return Step((first, second), delay_s=delay_s)
     return Step((first,))
@@ -39,6 +58,12 @@ def _may_overlap(first: Action, second: Action) -> bool:
     words = {*first.words, *second.words}
     if "start untied" in verbs or words & {"--health-cmd=false", "--yes"}:
         return False
+    if COLD in words and verbs == {"job run", "service remove"}:  # the job might start an untied unit
+        return first.node != second.node
+    if "--no-vote" in words and verbs.intersection(["voters remove", *OUTAGES]):
+        return False
+    if "drop http" in verbs:
+        return False
     if "service add" in verbs and "--keep-running" in words:
         return False
     if verbs == {"service add", "service remove"} and first.role != second.role:
@@ -49,7 +74,7 @@ def _may_overlap(first: Action, second: Action) -> bool:
         return first.verb not in ("service add", "service remove") or first.node != second.node
     if second.verb in OUTAGES:
         return first.node != second.node and first.verb != "voters remove"
-    return verbs != {"voters remove"}
+    return verbs != {"voters remove"} and not first.target == second.target == "--no-vote"
 
 
 def service_add(view: View, node: str, role: str, line: Line, *options: str) -> Action:
@@ -62,7 +87,10 @@ def service_add(view: View, node: str, role: str, line: Line, *options: str) -> 
 
 def first_line(rng: random.Random, role: str) -> Line:
     line = Line(rng.choice(UNITS[role])).having("--lease", 10)
+    if role == POOL:
+        return line.having("--max", 2)
     if role == "db":
+        line = line._replace(units=UNITS[role][0])
         line = line.having("--fence", rng.choice(["manual", "watchdog"]))
     if role == "vip" or rng.random() < 0.3:
         line = line.having("--ip", rng.choice(ADDRESSES[role]))
@@ -97,7 +125,7 @@ class Draw:
             self._remove: 5,
             self._keep_running: 4,
             self._reload: 2,
-            self._upgrade: 0.7,
+            self._upgrade: 1,
             self._unblock: 10 if any(view.has_problem(role, "blocked") for role in ROLES) else 1,
             self._pin: 6,
             self._unpin: 1 + 5 * len(view.marked("pinned")),
@@ -107,13 +135,19 @@ class Draw:
             self._undrain: 1 + 9 * len(view.marked("drained")),
             self._transfer: 5,
             self._take_away: 5,
-            self._rebalance: 1,
+            self._rebalance: 2,
             self._clear: 1.5,
             self._elect: 1.5,
             self._job_add: 4,
             self._job_remove: 1.5,
             self._job_run: 3,
-            self._voters: 2,
+            self._cold_backup: 4,
+            self._run: 1,
+            self._set_up_again: 4,
+            self._vote_again: 15,
+            self._without_effect: 1.5,
+            self._recall_stranded: 15,
+            self._voters: 3,
             self._voters_add: 0.5 if len(view.voters) == len(NODES) else 20,
             self._systemctl: 7,
             self._start_untied: 8,
@@ -159,7 +193,9 @@ class Draw:
 
     def _is_stuck(self, *roles: str) -> bool:
         view = self._view
-        return any(view.has_problem(role, "blocked") or view.may_fail(role) for role in roles)
+        return any(
+            view.has_problem(it, "blocked") or view.may_fail(it) or view.is_stranded(it) for it in roles
+        )
 
     # Services
 
@@ -192,7 +228,10 @@ class Draw:
 
     def _add_changed(self) -> Action:
         node, role, line = self._tie()
-        addresses = self._rng.sample(ADDRESSES[role], self._rng.choice([1, 1, 2, 0 if line.units else 1]))
+        if role == POOL and self._chance(0.6):
+            return self._add(node, role, line.having("--max", *([] if line.values("--max") else [2])))
+        count = 0 if role == POOL else self._rng.choice([1, 1, 2, 0 if line.units else 1])
+        addresses = self._rng.sample(ADDRESSES[role], count)
         changes = [
             *(line._replace(units=units) for units in UNITS[role] * 2),
             *[line.having("--ip", *addresses)] * 2,
@@ -207,7 +246,9 @@ class Draw:
     def _add_failing_check(self) -> Action:
         node, role, line = self._tie()
         view = self._view
-        if not (view.has_quorum and view.holder(role) == node and view.row(role)["is_up"]):
+        if not (view.has_quorum and view.holder(role) == node and view.machines[node].runs(role)):
+            raise Impossible
+        if not view.row(role)["is_up"]:
             raise Impossible
         return self._add(node, role, line.having("--health-cmd", "false"))
 
@@ -230,7 +271,9 @@ class Draw:
 
     def _reload(self) -> Action:
         node, role, _ = self._tie()
-        return polity("service reload", node, *self._maybe(role, 0.8), role=role)
+        if self._chance(0.2):
+            return polity("service reload", node)
+        return polity("service reload", node, role, role=role)
 
     def _upgrade(self) -> Action:
         return polity("upgrade", self._node())
@@ -270,7 +313,7 @@ class Draw:
         target = self._one(NODES)
         force = self._maybe("--force", 0.3)
         others = view.voters.intersection(view.connected) - {target, *view.marked("drained")}
-        lacks_standby = any(view.holder(role) == target and not view.standbys(role) for role in ROLES)
+        lacks_standby = any(target in view.holders(role) and not view.standbys(role) for role in ROLES)
         is_in_vain = len(others) < 2 or (lacks_standby and not force) or self._is_stuck(*ROLES)
         return self._command("drain", target, *force, target=target, is_in_vain=is_in_vain)
 
@@ -280,6 +323,9 @@ class Draw:
 
     def _transfer(self) -> Action:
         role = self._role((*ROLES, ELECTED))
+        if self._chance(0.25):
+            target = self._one(NODES)
+            return self._command("transfer", role, f"--to={target}", "--force", role=role, target=target)
         target = self._one(NODES, self._view.standbys(role))
         words = role, f"--to={target}", *self._maybe("--until-up", 0.2)
         return self._command("transfer", *words, role=role, target=target, is_in_vain=self._is_stuck(role))
@@ -289,6 +335,10 @@ class Draw:
         verb = self._one(["recall", "resign", "forget"])
         node = self._node([self._view.holder(role)] if verb == "resign" else ())
         return self._command(verb, role, node=node, role=role)
+
+    def _recall_stranded(self) -> Action:
+        role = self._one(filter(self._view.is_stranded, ROLES))
+        return self._command("recall", role, role=role)
 
     def _rebalance(self) -> Action:
         return self._command("rebalance", is_in_vain=self._is_stuck(*ROLES))
@@ -303,12 +353,26 @@ class Draw:
     # Jobs and voters
 
     def _job_add(self) -> Action:
-        role = self._one(JOBS)
+        role = self._one(role for role in JOBS if role != COLD)
         node = self._node()
         schedule = self._one(["@yearly", "@monthly", "* * * * *"], ["@yearly"])
-        service = ["--with=db"] if role == "dump" else []
+        return self._add_job(node, role, schedule)
+
+    def _cold_backup(self) -> Action:
+        node = self._one(self._view.working("db"))
+        if node in self._view.having(COLD) and self._chance(0.85):
+            return polity("job run", node, COLD, role=COLD)
+        return self._add_job(node, COLD, "@yearly", *self._maybe("restart", 0.7))
+
+    def _run(self) -> Action:
+        node = self._node()
+        words = LOCK, "--lease=10", self._timeout(node), "--", "/usr/local/bin/work", LOCK
+        return polity("run", node, *words, role=LOCK)
+
+    def _add_job(self, node: str, role: str, schedule: str, *words: str) -> Action:
+        service = ["--with=db"] if role in JOBS_WITH_DB else []
         options = f"--at={schedule}", "--lease=10", *service, self._timeout(node)
-        return polity("job add", node, role, *options, "--", "/usr/local/bin/work", role, role=role)
+        return polity("job add", node, role, *options, "--", "/usr/local/bin/work", role, *words, role=role)
 
     def _job_remove(self) -> Action:
         role = self._role(JOBS)
@@ -320,7 +384,7 @@ class Draw:
 
     def _voters(self) -> Action:
         """Keeps two voters, and the quorum."""
-        if not self._view.is_whole or len(self._view.voters) < len(NODES):
+        if not self._view.can_spare_a_voter:
             raise Impossible
         target = self._one(NODES)
         choices = [
@@ -334,6 +398,29 @@ class Draw:
     def _voters_add(self) -> Action:
         target = self._one(self._view.connected, set(NODES) - self._view.voters)
         return self._command("voters add", target, target=target)
+
+    def _set_up_again(self) -> Action:
+        view = self._view
+        node = self._node()
+        option = self._one(["", "--http", "--http", "--no-vote"]) if view.can_spare_a_voter else ""
+        if option in view.machines[node].options:
+            script = ": >/etc/polity/polity.toml; systemctl reload polity"
+            return shell("drop http", node, script, target=option)
+        return set_up_again(node, option, self._timeout(node, is_in_vain=not view.is_whole))
+
+    def _vote_again(self) -> Action:
+        node = self._one(node for node in NODES if "--no-vote" in self._view.machines[node].options)
+        return set_up_again(node, "--vote", self._timeout(node))
+
+    def _without_effect(self) -> Action:
+        """Commands that lack their confirmation, or find nothing to do in a founded polity."""
+        choices = [
+            self._command("found"),
+            self._command("dissolve"),
+            polity("succeed", self._node()),
+            polity("voters rescue", self._node()),
+        ]
+        return self._one(choices)
 
     # systemd, and faults
 
@@ -372,7 +459,7 @@ class Draw:
         return shell("break", self._node(), f"touch /var/broken-{self._one(SERVICES)}")
 
     def _outage(self) -> Action:
-        if not self._view.has_quorum or len(self._view.voters) < len(NODES):
+        if not self._view.has_quorum or not self._view.do_all_vote:
             raise Impossible
         return Action(self._one(OUTAGES), self._one(self._view.connected))
 

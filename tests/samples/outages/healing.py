@@ -4,8 +4,8 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from tests.samples.outages.steps import Action, polity, shell
-from tests.samples.outages.view import JOBS, NODES, ROLES, View
+from tests.samples.outages.steps import Action, polity, set_up_again, shell
+from tests.samples.outages.view import JOBS, JOBS_WITH_DB, NODES, ROLES, View
 
 _REMEDY = re.compile(r"`((?:systemctl start|polity (?:clear|recall|service reload|job run))\b[^`]*)`")
 
@@ -27,6 +27,8 @@ def _end_faults(view: View) -> Iterator[Action]:
             yield Action("reconnect", node)
         elif machine.broken:
             yield shell("repair", node, "rm /var/broken-*")
+        elif "--no-vote" in machine.options:
+            yield set_up_again(node, "--vote")
 
 
 def _end_maintenance(view: View) -> Iterator[Action]:
@@ -39,7 +41,7 @@ def _end_maintenance(view: View) -> Iterator[Action]:
 
 
 def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
-    """No contract has the verb "hint", so a hint may stop nothing."""
+    """No contract has the verb "hint", so a hint may stop nothing, except by running a cold backup."""
     role = problem["role"]
     if role not in (*ROLES, *JOBS):
         return
@@ -48,15 +50,16 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
     nodes = view.having(role)
     if not nodes:
         yield polity("forget", NODES[0], role, role=role)
-    if role == "dump" and problem["level"] == "error" and view.holder("db") not in nodes:
+    if role in JOBS_WITH_DB and problem["level"] == "error" and view.holder("db") not in nodes:
         yield from (polity("job remove", node, role, role=role) for node in nodes)
     named = re.findall(r"\bon (db\d)", problem["hint"])
     for command in _REMEDY.findall(problem["hint"]):
         words = shlex.split(command)
         if words == ["polity", "job", "run"]:
             words.append(role)
+        verb = "job run" if words[1] == "job" else "hint"
         for node in named or nodes or NODES:
-            yield Action("hint", node, tuple(words), role)
+            yield Action(verb, node, tuple(words), role)
 
 
 def _undo_stops(view: View) -> Iterator[Action]:
@@ -64,5 +67,5 @@ def _undo_stops(view: View) -> Iterator[Action]:
     for role in filter(view.standbys, ROLES):
         for node in view.having(role):
             units = view.machines[node].ties[role].units
-            if units and node not in (view.holder(role), *view.standbys(role)):
+            if units and node not in (*view.holders(role), *view.standbys(role)):
                 yield Action("start", node, ("systemctl", "start", units[-1]), role, units[-1])

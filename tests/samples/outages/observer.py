@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.samples.machine import Host, Site
 from tests.samples.outages import judges
-from tests.samples.outages.view import ADDRESSES, JOBS, MOUNT, SERVICES, Line, Machine
+from tests.samples.outages.view import ADDRESSES, JOBS, MOUNT, SERVICES, Internals, Line, Machine
 
 _LOOK_S = 0.1
 """Each service needs three times as long to stop, so a start that does not wait for that is seen."""
@@ -17,7 +17,7 @@ _LOOK_S = 0.1
 def read(path) -> str:
     """The content of a file, or "" if the file or its process is gone."""
     try:
-        with open(path, errors="replace") as file:
+        with open(path, errors="backslashreplace") as file:
             return file.read()
     except OSError:
         return ""
@@ -55,6 +55,40 @@ def machine_of(host: Host) -> Machine:
         guarded=frozenset(path.parent.stem for path in drop_ins),
         broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
         job_runs=tuple(read(root / "var/job-runs").split()),
+        options=_options_of(root),
+    )
+
+
+def _options_of(root: Path) -> frozenset[str]:
+    voter = read(root / "etc/serf/polity.json")
+    addresses = re.findall(r'"bind": "(.*)"', read(root / "etc/serf/polity-node.json"))
+    options = {f"--address={address}" for address in addresses}
+    options.add("--vote" if '"voter"' in voter else "--no-vote")
+    options.add("--hook" if "polity-hook" in voter else "--agent")
+    if "[http]" in read(root / "etc/polity/polity.toml"):
+        options.add("--http")
+    return frozenset(options)
+
+
+def internals_of(host: Host) -> Internals:
+    if not host.is_on:
+        return Internals()
+    supervisors = set()
+    daemons = {}
+    for pid in read(f"/proc/{host.pid}/task/{host.pid}/children").split():
+        command = read(f"/proc/{pid}/cmdline")
+        mark = f"{pid} {hash(read(f'/proc/{pid}/auxv'))}"  # each `exec` draws new addresses
+        if found := re.search(r"supervise\0--role=(\w+)", command):
+            supervisors.add((found[1], mark))
+        elif found := re.search(r"(polity|serf)\0agent", command):
+            daemons[found[1]] = mark
+    ports = re.findall(r":(\w{4}) 0+:0000 0A", read(f"/proc/{host.pid}/net/tcp"))
+    return Internals(
+        supervisors=frozenset(supervisors),
+        agent=daemons.get("polity", ""),
+        serf=daemons.get("serf", ""),
+        ports=frozenset(int(port, 16) for port in ports),
+        state_files=frozenset(path.name for path in Path(f"/proc/{host.pid}/root/var/lib/polity").glob("*")),
     )
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.samples import fake_watchdog
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.machine import Host, Site
-from tests.samples.outages.observer import machine_of, read
+from tests.samples.outages.observer import internals_of, machine_of, read
 from tests.samples.outages.steps import Action, Result, Step
 from tests.samples.outages.view import MOUNT, SERVICES, Machine
 
@@ -29,7 +29,9 @@ _MOUNT = "[Mount]\nWhat=data\nWhere=/var/data\nType=tmpfs\n"
 _JOB = """#!/bin/sh
 exec 9>"/run/shared/$1.lock"
 flock -n 9 || echo "$1" >>/run/shared/overlaps
+[ "$1" != cold ] || systemctl stop db
 sleep 1
+[ "$2" != restart ] || systemctl start db
 echo "$1" >>/var/job-runs
 """
 
@@ -80,8 +82,9 @@ class Stage:
         """Returns one result for each action."""
         first, *others = step.actions
         if step.signal:
+            at_start = internals_of(self.site[first.node])
             output = self._interrupt(first, signal.Signals[step.signal], step.delay_s)
-            result = self._act(first)
+            result = self._act(first)._replace(at_start=at_start)
             return [result._replace(output=f"{output}-- again:\n{result.output}", is_repeated=True)]
         with ThreadPoolExecutor(1) as pool:
             later = [pool.submit(self._act, action, step.delay_s) for action in others]
@@ -90,13 +93,15 @@ class Stage:
     def _act(self, action: Action, delay_s: float = 0) -> Result:
         time.sleep(delay_s)
         host = self.site[action.node]
+        at_start = internals_of(host)
         start_s = time.monotonic()
         if action.words:
             exit_code, output = _finish(host.start(action.words))
         else:
             self._handle_machine(action.verb, host)
             exit_code, output = 0, ""
-        return Result(action, exit_code, output, time.monotonic() - start_s, self.machines())
+        result = Result(action, exit_code, output, time.monotonic() - start_s, self.machines())
+        return result._replace(at_start=at_start, at_exit=internals_of(host))
 
     def _interrupt(self, action: Action, number: int, delay_s: float) -> str:
         """The delay begins after Python's start, which takes most of a command's time."""
@@ -119,6 +124,9 @@ class Stage:
                 self._cut.discard(host.name)
             case "pull plug":
                 self._pull_plug(host)
+            case "destroy":
+                self._pull_plug(host)
+                host.erase_state()
             case "shut down":
                 self._shut_down(host)
             case "boot":

@@ -4,7 +4,7 @@ import json
 import shlex
 from typing import NamedTuple
 
-from tests.samples.outages.view import Line, Machine
+from tests.samples.outages.view import NODES, Internals, Line, Machine, serf_address
 
 TIMEOUT_S = 40
 """For a command that should succeed, even on a loaded machine."""
@@ -20,7 +20,7 @@ class Action(NamedTuple):
     words: tuple[str, ...] = ()
     role: str = ""
     target: str = ""
-    """The node or the unit that the command names."""
+    """The node, the unit or the setting that the command names, or the role that it renames."""
 
     @property
     def is_polity(self) -> bool:
@@ -40,6 +40,15 @@ class Action(NamedTuple):
 
 def polity(verb: str, node: str, *words: str, role: str = "", target: str = "") -> Action:
     return Action(verb, node, ("polity", *verb.split(), *words), role, target)
+
+
+def set_up_again(node: str, option: str, *words: str) -> Action:
+    """Repeats the node's `init` or `join`, with one more option unless that is ""."""
+    if option:
+        words = option, *words
+    if node == NODES[0]:
+        return polity("init", node, *words, target=option)
+    return polity("join", node, serf_address(NODES[0]), *words, target=option)
 
 
 def shell(verb: str, node: str, script: str, *, role: str = "", target: str = "") -> Action:
@@ -76,3 +85,5 @@ class Result(NamedTuple):
     seconds: float
     machines: dict[str, Machine]
     is_repeated: bool = False
+    at_start: Internals = Internals()
+    at_exit: Internals = Internals()

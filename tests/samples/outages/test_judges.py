@@ -8,8 +8,9 @@ import pytest
 from tests.samples.outages import judges
 from tests.samples.outages.draws import draw_step, service_add
 from tests.samples.outages.healing import remedies
-from tests.samples.outages.steps import Action, Result, Step, polity
-from tests.samples.outages.view import NODES, Line, Machine, View
+from tests.samples.outages.promises import keeps_promise
+from tests.samples.outages.steps import Action, Result, Step, polity, set_up_again
+from tests.samples.outages.view import NODES, Internals, Line, Machine, View
 
 WEB = "web.service"
 LINE = Line((WEB,))
@@ -23,12 +24,14 @@ def seen(on="db1", pid=7, state="running", problems=(), **marks):
         for node in NODES[:2]
     }
     row = {"role": "web", "state": state, "members": [WEB], "is_up": bool(on), "is_stopped": False}
+    row["unfit"] = {}
     row |= {"holders": [on] if on else [], "standbys": list(set(machines) - {on}) if on else []}
     work = {"services": [row], "jobs": [], "held": [], "problems": list(problems)}
     for mark in ("pinned", "paused", "drained"):
         work[mark] = [{"name": marks[mark]}] if mark in marks else []
     nodes = [{"node": node, "status": "alive", "has_report": True, "enrolled": True} for node in NODES]
-    status = {"work": work, "nodes": nodes, "electorate": {"voters": nodes}}
+    electorate = {"voters": nodes, "polity": "a1", "epoch": 1, "rule": "more than 50 %, at least 2"}
+    status = {"work": work, "nodes": nodes, "electorate": electorate}
     return View(machines | {"db3": Machine({}, {}, {})}, status, 3 if problems else 0)
 
 
@@ -84,6 +87,53 @@ def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
 def test_a_step_is_judged_by_its_contracts(exit_codes, after, expected):
     results = [Result(action, code, "", 1, after.machines) for action, code in exit_codes.items()]
     assert claims(judges.judge_step(results, seen(), after)) == expected
+
+
+def at_home(home):
+    ties = {"web": LINE.having("--prefer", home)}
+    return doctored(doctored(seen(), "db1", ties=ties), "db2", ties=ties)
+
+
+def with_electorate(**fields):
+    status = seen().status
+    return seen()._replace(status=status | {"electorate": status["electorate"] | fields})
+
+
+TWO_VOTERS = with_electorate(voters=seen().status["nodes"][:2], epoch=3)
+OLD = Internals(frozenset([("web", "old")]), agent="old", serf="old")
+RELOADED = OLD._replace(supervisors=frozenset([("web", "new")]))
+
+
+@pytest.mark.parametrize(
+    ("action", "kept", "broken"),
+    [
+        (command("rebalance"), at_home("db1"), at_home("db2")),
+        (command("clear"), seen(), seen(problems=[DOWN | {"hint": "`polity clear web`"}])),
+        (command("voters remove", target="db3"), TWO_VOTERS, seen()),
+        (command("voters sync"), seen(), TWO_VOTERS),
+        (command("voters rule", "--min-votes=1"), with_electorate(rule="at least 1"), seen()),
+        (command("transfer", "--force", target="db3"), seen(on="db2", pid=8), seen()),
+    ],
+)
+def test_a_promise_is_compared_with_the_cluster(action, kept, broken):
+    result = Result(action, 0, "", 1, seen().machines)
+    assert keeps_promise(result, seen(), kept)
+    assert not keeps_promise(result, seen(), broken)
+
+
+@pytest.mark.parametrize(
+    ("action", "kept", "broken"),
+    [
+        (command("service reload"), RELOADED, OLD),
+        (command("upgrade", role=""), RELOADED._replace(agent="new"), RELOADED),
+        (set_up_again("db2", ""), OLD, OLD._replace(serf="new")),
+        (command("dissolve --yes"), OLD._replace(state_files=frozenset(["ledger.dissolved-1"])), OLD),
+    ],
+)
+def test_a_promise_is_compared_with_the_processes_and_files(action, kept, broken):
+    result = Result(action, 0, "", 1, seen().machines, at_start=OLD)
+    assert keeps_promise(result._replace(at_exit=kept), seen(), seen())
+    assert not keeps_promise(result._replace(at_exit=broken), seen(), seen())
 
 
 def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():

@@ -2,18 +2,20 @@
 
 import itertools
 import json
+import os
 import random
 import time
 from collections.abc import Iterable
 from typing import TextIO
 
 from tests.samples.outages import judges
-from tests.samples.outages.draws import draw_step, first_line, service_add
+from tests.samples.outages.draws import first_line, service_add
 from tests.samples.outages.healing import remedies
 from tests.samples.outages.observer import Lookout
+from tests.samples.outages.procedures import draw_steps
 from tests.samples.outages.stage import Stage
 from tests.samples.outages.steps import Result, Step
-from tests.samples.outages.view import NODES, View
+from tests.samples.outages.view import NODES, POOL, ROLES, UNITS, View
 
 _HEAL_EVERY = 50
 _LOG_LINES = 40
@@ -23,6 +25,21 @@ _QUIET_S = 0.4
 
 class Finding(Exception):
     pass
+
+
+class Patience:
+    """A time limit that passes slower while processes queue for the processors."""
+
+    def __init__(self, seconds: float) -> None:
+        self._left_s = seconds
+        self._asked_s = time.monotonic()
+
+    def is_over(self) -> bool:
+        now_s = time.monotonic()
+        load = os.getloadavg()[0] / len(os.sched_getaffinity(0))
+        self._left_s -= (now_s - self._asked_s) / max(1, load)
+        self._asked_s = now_s
+        return self._left_s <= 0
 
 
 class Trial:
@@ -45,11 +62,14 @@ class Trial:
     def run(self, seed: str, steps: int) -> None:
         """Each step has chance of its own, so that one different outcome does not change all later draws."""
         self._add_services(random.Random(seed))
-        for number in range(1, steps + 1):
-            self.take(draw_step(random.Random(f"{seed} {number}"), self.view), str(number))
-            self.steps = number
-            if number % _HEAL_EVERY == 0 or number == steps:
-                self.heal()
+        draws = (random.Random(f"{seed} {number}") for number in itertools.count())
+        while self.steps < steps:
+            next_healing = min(self.steps + _HEAL_EVERY, steps)
+            while self.steps < next_healing:
+                for step in draw_steps(next(draws), lambda: self.view):
+                    self.take(step, str(self.steps + 1))
+                    self.steps += 1
+            self.heal()
 
     def replay(self, steps: Iterable[Step]) -> None:
         for number, step in enumerate(steps, 1):
@@ -68,21 +88,24 @@ class Trial:
         _check(judges.tracebacks({str(result.action): result.output for result in results}))
         self._note_unpins(step)
         self._note_removals(results)
+        self._note_rescue(step)
+        self._note_forced_transfers(results)
         self._await_rest()
         self._note_pauses(step, before)
+        self._note_holders(results, before)
         _check(judges.tracebacks(self._stage.logs()))
         _check(judges.judge_step(results, before, self.view))
 
     def heal(self) -> None:
         """Tries each remedy once."""
         tried = set()
-        end_s = time.monotonic() + self.patience_s
+        patience = Patience(self.patience_s)
         while True:
             if action := next((action for action in remedies(self.view) if action not in tried), None):
                 tried.add(action)
                 self.take(Step((action,)), "heal")
-                end_s = time.monotonic() + self.patience_s
-            elif any(judges.missing_work(self.view)) and time.monotonic() < end_s:
+                patience = Patience(self.patience_s)
+            elif any(judges.missing_work(self.view)) and not patience.is_over():
                 time.sleep(2)
                 self._await_rest()
             else:
@@ -97,8 +120,8 @@ class Trial:
         return "\n".join(parts)
 
     def _add_services(self, rng: random.Random) -> None:
-        for role in ("web", "db", "vip"):
-            line = first_line(rng, role)
+        for role in ("web", "db", "vip", rng.choice(["cache", POOL])):
+            line = first_line(rng, role)._replace(units=UNITS[role][0])
             for node in rng.sample(NODES, 2):
                 self.take(Step((service_add(self.view, node, role, line),)), "setup")
 
@@ -117,6 +140,32 @@ class Trial:
         removals = self.view.lone_removals | {(action.node, action.role) for action in warned}
         self.view = self.view._replace(lone_removals=removals)
 
+    def _note_rescue(self, step: Step) -> None:
+        view = self.view
+        action = step.actions[0]
+        if "--i-know-that-decisions-may-be-lost" in action.words:
+            stranded = frozenset(itertools.product(set(NODES) - set(view.on), ROLES))
+            self.view = view._replace(
+                undissolved=frozenset(view.on) - {action.node}, stranded=view.stranded | stranded
+            )
+        elif action.verb == "dissolve --yes":
+            self.view = view._replace(undissolved=view.undissolved - {action.node})
+
+    def _note_forced_transfers(self, results: list[Result]) -> None:
+        view = self.view
+        transfers = [it.action for it in results if it.action.verb == "transfer" and it.exit_code == 0]
+        forced = {(it.target, it.role) for it in transfers if "--force" in it.words}
+        self.view = view._replace(stranded=view.stranded | forced)
+
+    def _note_holders(self, results: list[Result], before: View) -> None:
+        view = self.view
+        pins = [it.action.role for it in results if it.action.verb == "pin" and it.exit_code == 0]
+        if {"", POOL}.intersection(pins) or POOL not in before.marked("pinned"):
+            view = view._replace(pinned_seats=frozenset(view.holders(POOL)))
+        if view.has_quorum:
+            view = view._replace(stranded=frozenset(it for it in view.stranded if view.holds_idly(*it)))
+        self.view = view
+
     def _note_pauses(self, step: Step, before: View) -> None:
         pauses = [action.role for action in step.actions if action.verb == "pause"]
         paused = before.suspended.union(before.marked("paused"), pauses)
@@ -124,9 +173,9 @@ class Trial:
 
     def _await_rest(self) -> None:
         """A status costs much processor time, so it is asked for seldom while the machines stay the same."""
-        end_s = time.monotonic() + self.patience_s
+        patience = Patience(self.patience_s)
         for attempt in itertools.count():
-            is_last = time.monotonic() > end_s
+            is_last = patience.is_over()
             machines = self._stage.machines()
             self._look()
             _check(self._lookout.findings())
@@ -151,7 +200,7 @@ class Trial:
         _check(judges.tracebacks({f"status on {node}": output}))
         status = json.loads(next((line for line in output.splitlines() if line.startswith("{")), "{}"))
         self.view = self.view._replace(machines=self._stage.machines(), exit_code=exit_code)
-        if status.get("work"):
+        if status.get("work") and not self.view.undissolved:
             self.view = self.view._replace(status=status)
 
 

@@ -4,25 +4,40 @@ from typing import NamedTuple
 
 NODES = ("db1", "db2", "db3")
 MOUNT = "var-data.mount"
-SERVICES = ("web.service", "cache.service", "db.service")
+SERVICES = ("web.service", "cache.service", "db.service", "pool.service")
 UNITS = {
     "web": [("web.service",), ("web.service", "cache.service"), ("cache.service", "web.service")],
     "cache": [("cache.service",)],
-    "db": [(MOUNT, "db.service")],
+    "store": [("cache.service",)],
+    "db": [(MOUNT, "db.service"), ("db.service",)],
+    "pool": [("pool.service",)],
     "vip": [()],
 }
 """The units that a line may name, by role."""
 ADDRESSES = {
     "web": ("10.0.0.101/24", "10.0.0.102/24"),
     "cache": ("10.0.0.103/24", "10.0.0.104/24"),
+    "store": ("10.0.0.103/24", "10.0.0.104/24"),
+    "pool": (),
     "db": ("10.0.0.105/24", "10.0.0.106/24"),
     "vip": ("10.0.0.107/24", "10.0.0.108/24"),
 }
 ROLES = tuple(UNITS)
-JOBS = ("report", "dump")
-"""`dump` runs with `db`."""
+OTHER_NAME = {"cache": "store", "store": "cache"}
+POOL = "pool"
+"""The one role that may have two seats."""
+COLD = "cold"
+"""The job that stops db.service for its backup."""
+JOBS_WITH_DB = ("dump", COLD)
+JOBS = ("report", *JOBS_WITH_DB)
+LOCK = "lock"
+SERF_PORT = 7946
 ELECTED = "boss"
-_OPTIONS = ("--ip", "--fence", "--lease", "--restarts", "--prefer", "--health-cmd")
+_OPTIONS = ("--ip", "--fence", "--lease", "--restarts", "--prefer", "--health-cmd", "--max")
+
+
+def serf_address(node: str, port: int = SERF_PORT) -> str:
+    return f"10.0.0.{NODES.index(node) + 1}:{port}"
 
 
 class Line(NamedTuple):
@@ -35,7 +50,7 @@ class Line(NamedTuple):
     def of(words) -> "Line":
         """Reads the words of `add`, or those of a supervisor."""
         options = (word.removesuffix(".0") for word in words if word.partition("=")[0] in _OPTIONS)
-        return Line(tuple(words[words.index("--") + 1 :]), frozenset(options))
+        return Line(tuple(words[words.index("--") + 1 :]), frozenset(options) - {"--max=1"})
 
     def values(self, name: str) -> list[str]:
         return sorted(option.partition("=")[2] for option in self.options if option.startswith(f"{name}="))
@@ -47,6 +62,17 @@ class Line(NamedTuple):
     @property
     def members(self) -> set[str]:
         return {*self.units, *self.values("--ip")}
+
+
+class Internals(NamedTuple):
+    """polity's own processes and files on a host. A program has another mark after each `exec`."""
+
+    supervisors: frozenset[tuple[str, str]] = frozenset()
+    """The role and the mark of each."""
+    agent: str = ""
+    serf: str = ""
+    ports: frozenset[int] = frozenset()
+    state_files: frozenset[str] = frozenset()
 
 
 class Machine(NamedTuple):
@@ -63,6 +89,8 @@ class Machine(NamedTuple):
     """The services that fail to start."""
     job_runs: tuple[str, ...] = ()
     """The role of each run that has finished."""
+    options: frozenset[str] = frozenset(["--vote", "--agent"])
+    """The options of `polity join` that its files amount to."""
     is_on: bool = True
     is_cut: bool = False
 
@@ -97,6 +125,12 @@ class View(NamedTuple):
     """The roles that were unpinned while their holder could not hear of it."""
     lone_removals: frozenset[tuple[str, str]] = frozenset()
     """The node and the role of each `service remove` that has warned of a block."""
+    pinned_seats: frozenset[str] = frozenset()
+    """The holders of `POOL` at its pin. A seat that is taken later is not pinned."""
+    stranded: frozenset[tuple[str, str]] = frozenset()
+    """Each node and role that a forced transfer or a rescue has left with no run."""
+    undissolved: frozenset[str] = frozenset()
+    """The survivors that are still in the polity from before a rescue."""
 
     @property
     def on(self) -> list[str]:
@@ -115,7 +149,17 @@ class View(NamedTuple):
         return {voter["node"] for voter in self.status["electorate"]["voters"] if voter["enrolled"]}
 
     @property
+    def do_all_vote(self) -> bool:
+        return all(node in self.voters and "--vote" in it.options for node, it in self.machines.items())
+
+    @property
+    def can_spare_a_voter(self) -> bool:
+        return self.is_whole and self.do_all_vote
+
+    @property
     def has_quorum(self) -> bool:
+        if self.undissolved:
+            return False
         return len(self.voters.intersection(self.connected)) > len(self.voters) / 2
 
     @property
@@ -137,13 +181,33 @@ class View(NamedTuple):
         """The names that are "pinned", "paused" or "drained"."""
         return sorted(row["name"] for row in self.status["work"][mark])
 
-    def row(self, role: str) -> dict:
+    def is_pinned(self, role: str, node: str) -> bool:
+        return role in self.marked("pinned") and (role != POOL or node in self.pinned_seats)
+
+    @property
+    def rows(self) -> list[dict]:
         work = self.status["work"]
-        rows = [*work["services"], *work["jobs"], *work["held"]]
-        return next((row for row in rows if row["role"] == role), {})
+        return [*work["services"], *work["jobs"], *work["held"]]
+
+    def row(self, role: str) -> dict:
+        return next((row for row in self.rows if row["role"] == role), {})
+
+    def seats(self, role: str) -> int:
+        """The highest --max of any node."""
+        lines = [machine.ties.get(role, Line()) for machine in self.machines.values()]
+        return max((int(value) for line in lines for value in line.values("--max")), default=1)
+
+    def holders(self, role: str) -> list[str]:
+        return self.row(role).get("holders", [])
+
+    def holds_idly(self, node: str, role: str) -> bool:
+        return node in self.holders(role) and not self.machines[node].runs(role)
+
+    def is_stranded(self, role: str) -> bool:
+        return any((node, role) in self.stranded and self.holds_idly(node, role) for node in NODES)
 
     def holder(self, role: str) -> str | None:
-        return next(iter(self.row(role).get("holders", ())), None)
+        return next(iter(self.holders(role)), None)
 
     def standbys(self, role: str) -> list[str]:
         return sorted(set(self.row(role).get("standbys") or ()).intersection(self.connected))
