@@ -1,7 +1,7 @@
 """What the manual says of each action: what a refusal is, what may stop, and what may change."""
 
 from tests.samples.outages.steps import Action, Result
-from tests.samples.outages.view import COLD, ROLES, Line, View
+from tests.samples.outages.view import COLD, POOL, ROLES, SECOND_SEAT, Line, View
 
 OUTAGES = ("cut", "cut unseen", "pull plug", "shut down", "reboot", "reset")
 _MOVES = ("drain", "rebalance", "transfer")
@@ -13,6 +13,8 @@ def is_refusal(result: Result, before: View) -> bool:
     if not action.is_polity or result.exit_code not in (2, 3, 4, 5, 8):
         return False
     if result.exit_code == 3 and result.seconds >= action.timeout_s:
+        return False
+    if action.verb == "drain" and "--force" in action.words and "but must stay up" in result.output:
         return False
     if action.verb in _MOVES and result.exit_code == 3:
         return not any(map(before.may_fail, [action.role] if action.role else ROLES))
@@ -121,6 +123,8 @@ def may_change(action: Action, kind: str, name: str, *, was_set: bool) -> bool:
             return name == "rule" and verb == "voters rule"
         case "pinned":
             return is_named and verb in ("pin", "unpin", "service unblock")
+        case "paused" if name == SECOND_SEAT:  # it shows while the first seat is not paused
+            return action.role == POOL and verb in ("pause", "resume", "recall", "transfer")
         case "paused" if was_set:
             return is_named and verb in ("resume", "recall", "transfer", "pin")
         case "paused":

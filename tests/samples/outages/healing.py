@@ -36,7 +36,8 @@ def _end_maintenance(view: View) -> Iterator[Action]:
         yield polity("undrain", node, target=node)
     for role in view.marked("pinned"):
         yield polity("unpin", NODES[0], role, role=role)
-    for role in view.marked("paused"):
+    for seat in view.marked("paused"):
+        role = seat.partition("#")[0]
         yield polity("resume", NODES[0], role, role=role)
 
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from tests.samples.outages.contracts import is_refusal, may_change, may_end_halfway, may_stop, setting_of
 from tests.samples.outages.promises import keeps_promise
 from tests.samples.outages.steps import TIMEOUT_S, Action, Result
-from tests.samples.outages.view import COLD, ELECTED, JOBS, POOL, ROLES, View
+from tests.samples.outages.view import COLD, ELECTED, JOBS, POOL, ROLES, SECOND_SEAT, View
 
 _EXIT_CODES = (0, 2, 3, 4, 5, 6, 7, 8)
 _OF_A_STOPPED_JOB = (122, 123, 130, 143)
@@ -222,7 +222,7 @@ def _seats_differ(view: View, idle_holders: set[str]) -> str:
     if idle := idle_holders.intersection(view.connected):
         return f"but it is not on {sorted(idle)}"
     ready = [node for node in view.standbys(POOL) if view.machines[node].ties[POOL].values("--max")]
-    if ready and len(view.working(POOL)) < 2:
+    if ready and len(view.working(POOL)) < 2 and SECOND_SEAT not in view.marked("paused"):
         return f"with a free seat, although {ready} stand by"
     return "" if idle_holders or view.row(POOL)["state"] in ("running", "crashing") else "but it runs"
 

@@ -70,10 +70,11 @@ class Procedures:
         for node in others:
             yield polity("dissolve --yes", node, _TIMEOUT)
             yield polity("voters sync", survivor, _TIMEOUT)
-            yield set_up_again(node, "--vote", _TIMEOUT)
         yield from self._recall_from(lost, survivor)
         for node in lost:
             yield Action("boot", node)
+        for node in others:
+            yield set_up_again(node, "--vote", _TIMEOUT)
         yield polity("voters sync", survivor, _TIMEOUT)
         yield polity("voters rule", survivor, "--min-votes=2", _TIMEOUT)
         yield shell("move record", survivor, "mv /var/lib/polity/*.rescue-*.json /var/")

@@ -35,7 +35,7 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
         case "pause":
             return role in after.marked("paused") and not at_exit.working(role)
         case "resume":
-            return role not in after.marked("paused")
+            return not {role, f"{role}#2"}.intersection(after.marked("paused"))
         case "drain":
             moved = [role for role in ROLES if before.machines[target].runs(role)]
             are_up = "--force" in words or all(map(at_exit.runs, moved))

@@ -19,6 +19,8 @@ from tests.samples.outages.view import NODES, POOL, ROLES, UNITS, View
 
 _HEAL_EVERY = 50
 _LOG_LINES = 40
+_LONG_WAIT = 12
+"""After so many attempts, a wait says what it is for."""
 _QUIET_S = 0.4
 """Longer than the stop of a service."""
 
@@ -184,6 +186,8 @@ class Trial:
                 findings.append("O5: the machines keep changing")
             if is_last or not findings:
                 break
+            if attempt == _LONG_WAIT:
+                print(f"{time.strftime('%T')}  wait {'; '.join(findings)}", flush=True)
             self._await_change(min(_QUIET_S * 2**attempt, 3))
         _check(findings)
 

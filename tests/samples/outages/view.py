@@ -26,6 +26,7 @@ ROLES = tuple(UNITS)
 OTHER_NAME = {"cache": "store", "store": "cache"}
 POOL = "pool"
 """The one role that may have two seats."""
+SECOND_SEAT = "pool#2"
 COLD = "cold"
 """The job that stops db.service for its backup."""
 JOBS_WITH_DB = ("dump", COLD)
