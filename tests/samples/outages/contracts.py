@@ -106,7 +106,7 @@ def _can_adopt(action: Action, before: View) -> bool:
 
 def setting_of(option: str) -> str:
     """The same name for those options of `polity join` that replace each other."""
-    return {"--no-vote": "--vote", "--hook": "--agent"}.get(option, option.partition("=")[0])
+    return option.replace("--no-", "--").partition("=")[0]
 
 
 def may_change(action: Action, kind: str, name: str, *, was_set: bool) -> bool:

@@ -158,17 +158,16 @@ def unrest(view: View) -> Iterator[str]:
     reporting = {
         row["node"] for row in view.status["nodes"] if row["has_report"] and row["status"] == "alive"
     }
-    with_agent = {node for node in view.connected if "--agent" in view.machines[node].options}
     if view.row(COLD).get("state") == "running" and view.runs("db"):
         yield "O5: the cold backup does not end"
-    if missing := with_agent - reporting:
+    if missing := set(view.connected) - reporting:
         yield f"O5: status has no report of {sorted(missing)}"
     for role in ROLES:
         if why := _service_differs(view, role):
             yield f"O5: status calls {role} {view.row(role).get('state')}, {why}"
     for role in JOBS:
         listed = set(view.row(role).get("nodes", ()))
-        if wrong := listed.symmetric_difference(view.having(role)).intersection(with_agent):
+        if wrong := listed.symmetric_difference(view.having(role)).intersection(view.connected):
             yield f"O5: status errs in whether {sorted(wrong)} have the job {role}"
 
 

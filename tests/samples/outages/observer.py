@@ -64,7 +64,6 @@ def _options_of(root: Path) -> frozenset[str]:
     addresses = re.findall(r'"bind": "(.*)"', read(root / "etc/serf/polity-node.json"))
     options = {f"--address={address}" for address in addresses}
     options.add("--vote" if '"voter"' in voter else "--no-vote")
-    options.add("--hook" if "polity-hook" in voter else "--agent")
     if "[http]" in read(root / "etc/polity/polity.toml"):
         options.add("--http")
     return frozenset(options)

@@ -16,7 +16,7 @@ def draw_steps(rng: random.Random, see: Callable[[], View]) -> Iterator[Step]:
         yield draw_step(rng, see())
         return
     procedures = Procedures(rng, see)
-    choices = [procedures.rename, procedures.change_mounts, procedures.change_node, procedures.rescue]
+    choices = [procedures.rename, procedures.change_mounts, procedures.change_address, procedures.rescue]
     (procedure,) = rng.choices(choices, [4, 3, 2, 1])
     for action in procedure():
         step = draw_manner(rng, see(), action, favourite="vip")
@@ -43,15 +43,15 @@ class Procedures:
             units = next(units for units in UNITS["db"] if units != line.units)
             yield from self._change_under_pause("db", "db", line._replace(units=units))
 
-    def change_node(self) -> Iterator[Action]:
-        """Gives a drained node another address or the hook, and changes that back."""
+    def change_address(self) -> Iterator[Action]:
+        """Gives a drained node another address, and changes that back."""
         node = self._rng.choice(NODES)
         addresses = [f"--address={serf_address(node, port)}" for port in (SERF_PORT + 1, SERF_PORT)]
         if self._see().marked("drained"):
             return
         yield polity("drain", node, "--force", _TIMEOUT, target=node)
         if node in self._see().marked("drained") and not self._see().machines[node].running:
-            for option in self._rng.choice([addresses, ["--hook", "--agent"]]):
+            for option in addresses:
                 yield set_up_again(node, option, _TIMEOUT)
         yield polity("undrain", node, _TIMEOUT, target=node)
 

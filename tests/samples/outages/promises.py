@@ -178,10 +178,10 @@ def _is_set_up(result: Result, before: View, after: View) -> bool:
     if options == before.machines[node].options and (start.agent, start.serf) != (end.agent, end.serf):
         return False
     ports = {int(it.rpartition(":")[2]) for it in options if it.startswith("--address")}
-    if {"--http", "--agent"} <= options:
+    if "--http" in options:
         ports.add(_HTTP_PORT)
     is_enrolled = node in after.voters or "--no-vote" in options
-    return is_enrolled and ports <= end.ports and bool(end.agent) == ("--agent" in options)
+    return is_enrolled and ports <= end.ports and bool(end.agent)
 
 
 def _has_new_file(result: Result, part: str) -> bool:

@@ -90,7 +90,7 @@ class Machine(NamedTuple):
     """The services that fail to start."""
     job_runs: tuple[str, ...] = ()
     """The role of each run that has finished."""
-    options: frozenset[str] = frozenset(["--vote", "--agent"])
+    options: frozenset[str] = frozenset(["--vote"])
     """The options of `polity join` that its files amount to."""
     is_on: bool = True
     is_cut: bool = False
