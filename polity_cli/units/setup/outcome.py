@@ -45,6 +45,11 @@ def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadlin
                 raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
             if record.mode is Mode.STANDING_BY and record.is_waiting:
                 return Result(Outcome.STANDING_BY, f"{node} is {record.text}")
+            if record.mode is Mode.STOPPED and definition.services:
+                start = shell_line(["systemctl", "start", definition.services[-1]])
+                return Result(
+                    Outcome.WAITING, f"{tied}, but was stopped on {node}. To stand by, run `{start}`"
+                )
             if record.mode is Mode.UNFIT:
                 hint = "the node stands by as soon as that is corrected"
                 raise Unfit(f"{tied}, but {node} {record.text}", hint=hint)
