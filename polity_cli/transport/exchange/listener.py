@@ -77,12 +77,27 @@ async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
     """Return the next connection, and the address of its peer.
 
     `asyncio.start_server` cannot limit its connections, and floods the log with tracebacks when the process
-    runs out of file descriptors.
+    runs out of file descriptors. `sock_accept` logs one if a connection arrives just as it is cancelled.
     """
     listener.setblocking(False)
-    await asyncio.sleep(0)  # `sock_accept` does not yield to other tasks while connections are queued
+    await asyncio.sleep(0)  # other tasks get their turn also while connections are queued
     while True:
         try:
-            return await asyncio.get_running_loop().sock_accept(listener)
+            connection, address = listener.accept()
+        except BlockingIOError:
+            await _until_readable(listener.fileno())
         except OSError:  # for example, too many open files
             await asyncio.sleep(_ACCEPT_RETRY_S)
+        else:
+            connection.setblocking(False)
+            return connection, address
+
+
+async def _until_readable(descriptor: int) -> None:
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
+    loop.add_reader(descriptor, readable.set)
+    try:
+        await readable.wait()
+    finally:
+        loop.remove_reader(descriptor)
