@@ -60,12 +60,19 @@ def _lost_work(effective: list[Result], before: View, after: View) -> Iterator[s
             if any(member in machine.members(role) for role in failing):
                 continue
             views = [unpinned]
-            if (
-                member in machine.loose and len(effective) > 1
-            ):  # one action may meet what the other has adopted
-                views.append(unpinned._replace(machines=after.machines))
+            if len(effective) > 1:
+                views += [
+                    _with_tie(unpinned, it.action) for it in effective if it.action.verb == "service add"
+                ]
             if not any(may_stop(it.action, view, node, member) for it in effective for view in views):
                 yield f"O2: {member} was stopped on {node}"
+
+
+def _with_tie(view: View, add: Action) -> View:
+    """The view that a second command may meet after this `add`."""
+    machine = view.machines[add.node]
+    machine = machine._replace(ties=machine.ties | {add.role: add.line})
+    return view._replace(machines=view.machines | {add.node: machine})
 
 
 def _without_pins(view: View, roles: list[str]) -> View:

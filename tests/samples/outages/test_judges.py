@@ -136,6 +136,15 @@ def test_a_promise_is_compared_with_the_processes_and_files(action, kept, broken
     assert not keeps_promise(result._replace(at_exit=broken), seen(), seen())
 
 
+def test_a_removal_may_stop_what_was_adopted_a_moment_earlier():
+    before = doctored(seen(), "db1", ties={}, guarded=frozenset())
+    after = doctored(before, "db1", running={})
+    actions = service_add(before, "db1", "web", LINE), command("service remove")
+    results = [Result(action, 0, "", 1, after.machines) for action in actions]
+    assert claims(judges.judge_step(results, before, after)) == ""
+    assert claims(judges.judge_step(results[1:], before, after)) == "O2"
+
+
 def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
     def verdict(after):
         result = Result(command("pause"), 3, "", 1, after.machines, is_repeated=True)
