@@ -51,6 +51,11 @@ class HistoryEntry(NamedTuple):
         return is_forgotten or self.is_transfer
 
     @property
+    def is_rescued(self) -> bool:
+        """True if a rescue has carried this holder over."""
+        return self.holder is not None and self.after == self.claim
+
+    @property
     def is_transfer(self) -> bool:
         """True if the role was transferred, so that there was no vacancy before this tenure."""
         has_two_claims = len(self.after) == 2 * ID_BYTES  # a rescued tenure has only its own claim there

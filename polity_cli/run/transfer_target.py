@@ -78,7 +78,7 @@ def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
         if entry.claim.startswith(LEASED):
             if entry.holder == node:
                 return False
-        elif entry.holder not in (None, PAUSED):
+        elif entry.holder not in (None, PAUSED) and not entry.is_rescued:
             is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
             if not is_moved:
                 return True

@@ -2,12 +2,16 @@
 
 import pytest
 
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.session import Session
+from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
+from polity_cli.consensus.rescue import rescue
 from polity_cli.run import transfer_target
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
 from polity_cli.system.clock import Deadline
+from polity_cli.wire import electorate_codec
 from tests.simulator.calls import alter
 from tests.simulator.cluster import roll
 
@@ -89,3 +93,12 @@ def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known
         WaiterPresence.ABSENT,
         WaiterPresence.UNKNOWN,
     ]
+
+
+def test_a_rescue_is_not_taken_for_a_run_of_an_earlier_version(cluster, monkeypatch):
+    cluster.session("n1").elect("web", leased=True)
+    registers = {"web": cluster.ledger("n1").register("web")}
+    rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=electorate_codec).registers)
+    log = [entry_of(rescued["web"].tenure, 0, is_chosen=True)]
+    monkeypatch.setattr(Session, "tenures", lambda *_, **__: log)
+    assert standby(cluster, "n2") is WaiterPresence.ABSENT
