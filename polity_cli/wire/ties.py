@@ -33,6 +33,11 @@ class Disk(NamedTuple):
     source: str = ""
     uuid: str = ""
 
+    @property
+    def is_share(self) -> bool:
+        """Whether a server exports it, as by NFS or SMB."""
+        return ":/" in self.source or self.source.startswith("//")
+
 
 class Findings(NamedTuple):
     flaws: tuple[Flaw, ...] = ()
@@ -93,7 +98,7 @@ def compare(one: Disk, other: Disk) -> Match:
         return Match.LIKELY if has_same_point else Match.SEPARATE
     if one.source != other.source:
         return Match.UNLIKELY if has_same_point else Match.SEPARATE
-    if ":/" in one.source or one.source.startswith("//"):  # a server's share
+    if one.is_share:
         return Match.SAME
     # A bare word, such as tmpfs or overlay, names no particular disk.
     return Match.LIKELY if has_same_point or "/" in one.source else Match.SEPARATE
@@ -105,6 +110,7 @@ class Overlap(NamedTuple):
     member: str
     match: Match
     is_allowed: bool = False
+    is_share: bool = False
 
     @property
     def is_conflict(self) -> bool:
@@ -143,7 +149,7 @@ class Holdings(NamedTuple):
             for theirs in other.disks:
                 match = compare(disk, theirs)
                 if match is not Match.SEPARATE:
-                    yield Overlap(disk.unit, match, is_allowed)
+                    yield Overlap(disk.unit, match, is_allowed, disk.is_share)
 
 
 def _tells_more(one: Disk, other: Disk) -> bool:

@@ -71,6 +71,13 @@ def test_only_two_roles_without_a_fence_may_share_a_file_system():
     assert added(own, tie("db", NFS)) == "refused"
 
 
+@pytest.mark.parametrize(("own", "other"), [(SDB, SDB), (NFS, NFS), (NFS, "srv.mount")])
+def test_a_share_gets_no_hint_on_uuids(own, other):
+    with pytest.raises(BadInput) as refusal:
+        list(rivals.check_members(tie("pg", own), ties_by_role(reports(tie("db", other))), ()))
+    assert ("UUID" in refusal.value.hint) == (own is SDB)
+
+
 def test_an_old_conflict_does_not_forbid_a_change_of_options():
     assert added(tie("pg", SDB), tie("db", SDB), known={"srv.mount"}) == "warned"
 

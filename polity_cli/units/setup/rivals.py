@@ -148,6 +148,12 @@ def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
         hint += ". If that role was removed from all nodes, retire it with `polity forget`"
     if not is_mount(overlap.member):
         return f"{hint}. Otherwise choose another address"
+    if overlap.is_share and overlap.match is Match.SAME:
+        return (
+            f"{hint}. If both may use the share at once, mount it on each node, and name it in neither line"
+        )
+    if overlap.is_share:
+        return f"{hint}. If the shares are separate, upgrade polity on all their nodes"
     if overlap.match is Match.SAME:
         return f"{hint}. A separate disk needs a UUID of its own, also if it is a copy"
     return f"{hint}. If the disks are separate, name each by UUID=, and upgrade polity on all their nodes"
