@@ -2,7 +2,7 @@
 
 - The *supervisor* is a unit of polity's own, which stands by for the role on each node (`supervisor.py`).
 - The *permit* is a file that exists only while the node may run the members. A drop-in makes it a condition
-  of each named unit, of its sockets and of the check of its disk. So a start without the role does nothing.
+  of each named unit, its sockets, its parts and its disk's check. So a start without the role does nothing.
 - Services are bound to the supervisor. If the supervisor dies or misses its watchdog's time, its
   ExecStopPost= removes the addresses and kills the services' processes. The next supervisor ends and checks
   the rest.

@@ -263,6 +263,22 @@ def a_restart_of_a_follower_brings_back_those_that_it_has_taken_along():
 
 
 @trial
+def the_parts_of_a_server_are_watched_and_stop_after_it():
+    part = "[Unit]\nPartOf=nfs.service\nBefore=nfs.service\n"
+    install("mountd.service", f"[Unit]\nBindsTo=nfs.service\nBefore=nfs.service\n{SLEEPS}")
+    install("idmapd.service", part + SLEEPS)
+    install("gssd.service", f"{part}ConditionPathExists=/run/keytab\n{SLEEPS}")
+    needs = "[Unit]\nRequires=mountd.service\nWants=idmapd.service gssd.service\n"
+    stop = "ExecStop=-sh -c 'systemctl is-active mountd idmapd >/run/parts'\n"
+    tied = Tied({"nfs.service": needs + SLEEPS + stop}, restarts=2)
+    tied.survives(lambda: crash("mountd"))
+    tied.survives(lambda: crash("idmapd"))
+    tied.stop()
+    assert sh("cat /run/parts").split() == ["active", "active"]
+    assert show("idmapd", "ActiveState") == "inactive"
+
+
+@trial
 def a_container_under_a_oneshot_unit_is_up_only_while_it_is_seen():
     observer._LONGEST_PAUSE_S = 0.1
     Path("/usr/local/bin/podman").write_text(ENGINE)

@@ -13,12 +13,14 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import Definition
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
+from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.kinds.mount import DISK_WRITERS
 from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.units.tie import Tie, unit_named
 from polity_cli.wire.ties import Effect, Flaw
 
@@ -128,7 +130,7 @@ def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Ite
         if not definition.is_plain:
             yield from kind.revivals(state)
         yield from _later_drop_ins(state)
-        yield from _loose_parts(definition, unit, state)
+        yield from _loose_parts(definition, unit, states)
         yield from _missing_requirements(definition, unit, state)
 
 
@@ -139,15 +141,26 @@ def _later_drop_ins(state: State) -> Iterator[Flaw]:
             yield Flaw(Effect.DOUBTFUL, f"{path} could override polity's drop-in", hint)
 
 
-def _loose_parts(definition: Definition, unit: str, state: State) -> Iterator[Flaw]:
-    followers = set(related(state, "BoundBy")) & set(related(state, "Before"))
-    for other in related(state, "BoundBy", "ConsistsOf"):
+def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State]) -> Iterator[Flaw]:
+    guarded = {*definition.units, *(part for state in states.values() for part in parts_of(state))}
+    for other in loosely_bound(states[unit]):
         is_companion = other.endswith(".socket") or other.startswith(DISK_WRITERS)
         # A service that a new line leaves out still has polity's drop-in.
         was_named = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
-        if not (is_companion or was_named or other in followers or other in definition.units):
-            hint = f"if {other} does the work, name that. Otherwise give it BindsTo={unit} and After={unit}"
+        if not (is_companion or was_named or other in guarded):
+            hint = _hint_for_loose_part(definition, unit, other, states)
             yield Flaw(Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint)
+
+
+def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: Mapping[str, State]) -> str:
+    hint = f"if {other} does the work, name that"
+    if Ordering({**states, **look([other])}).can_follow(other, unit, definition):
+        return f"{hint}. Otherwise give it BindsTo={unit} and After={unit}"
+    if is_mount(unit):
+        return f"name {other} before {unit}"
+    if is_umbrella(states[unit]):
+        return f"name {other} in place of {unit}"
+    return f"{hint}. Otherwise give {unit} Wants={other}"
 
 
 def _missing_requirements(definition: Definition, unit: str, state: State) -> Iterator[Flaw]:

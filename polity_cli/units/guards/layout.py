@@ -53,12 +53,13 @@ def wanted_files(
     """
     definition = Line.of(command).definition(default_role=tie.stem)
     states = states or inspection.look(definition.units)
-    drop_ins = {}
+    drop_ins: dict[str, str] = {}
     for unit, state in states.items():
         kind = kind_of(unit, state)
         drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(tie, definition, unit, state)
         for companion in kind.companions(state):
-            drop_ins[f"{companion}.d/{DROP_IN}"] = unit_texts.guard(tie, definition, unit)
+            # A named unit keeps its own drop-in, and a companion of two members starts with the first.
+            drop_ins.setdefault(f"{companion}.d/{DROP_IN}", unit_texts.guard(tie, definition, unit))
         drop_ins |= kind.other_drop_ins(tie, state)
 
     texts = {tie.supervisor_file: unit_texts.supervisor(tie, command, states.values())}

@@ -8,14 +8,22 @@ from typing import NamedTuple
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.guards import inspection
+from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.mounts import Mount, is_of_the_system
+from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import is_task
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
-_PROPERTIES = ("Type", "RemainAfterExit", "Where", "LoadState", *_NEEDS, *_NEEDED_BY)
+_REORDER = "first correct its After= and Before=, which fit no place in this line"
+_PROPERTIES = (
+    *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
+    *_NEEDS,
+    *_NEEDED_BY,
+)
 
 
 class Advice(NamedTuple):
@@ -38,7 +46,8 @@ def advice_on_what_stays(
 
     `states` are those of the tie's units. The supervisor's `options` go into the suggested lines.
     """
-    moving = systemd.closure(definition.units, ["BoundBy"], _PROPERTIES)
+    parts = [part for state in states.values() for part in parts_of(state)]
+    moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
     yield from _needed_units(definition, moving, options)
     yield from _dependent_units(definition, moving, options)
     yield from _layers(definition, states)
@@ -51,18 +60,26 @@ def _needed_units(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
     for name, state, member in _reached(moving, _NEEDS):
-        units = [name, *definition.units]
         if is_mount(name):
+            units = _line_with(name, definition, is_needed=True)
+            remedy = f"run {_add_line(units, _with_fence(definition, options))}" if units else _REORDER
             yield Advice(
                 f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",
-                f"for a shared disk, run {_add_line(units, _with_fence(definition, options))}",
+                f"for a shared disk, {remedy}",
             )
-        elif state["Type"] == "oneshot" and not is_task(state) and not name.startswith("systemd-"):
+        elif _leaves_work(name, state) and (units := _line_with(name, definition, is_needed=True)):
             yield Advice(
                 f"{member} needs {name}, whose work stays when the role moves",
                 f"if that work belongs on one node, run {_add_line(units, options)}",
             )
+
+
+def _leaves_work(name: str, state: State) -> bool:
+    """Return whether a service sets up something lasting, other than a module or the like for the machine."""
+    if state["Type"] != "oneshot" or is_task(state) or name.startswith("systemd-"):
+        return False
+    return state["DefaultDependencies"] != "no" or bool(state["ExecStop"] or state["ExecStopPost"])
 
 
 def _dependent_units(
@@ -75,14 +92,36 @@ def _dependent_units(
     for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
         if is_task(state) and name not in moving:
             yield Advice(
-                f"{name} needs {member}, but also runs on a standby",
-                f"give it BindsTo= and After= on {member}",
+                f"{name} needs {member}, but also runs on a standby", _hint_for_job(name, member, definition)
             )
         elif not is_task(state) and name.endswith((".service", ".mount")):
+            units = _line_with(name, definition, is_needed=False)
+            remedy = f"run {_add_line(units, options)}" if units else _REORDER
             yield Advice(
                 f"{name} needs {member} and stops with it, but does not start on the next holder",
-                f"to move it too, run {_add_line([*definition.units, name], options)}",
+                f"to move it too, {remedy}",
             )
+
+
+def _hint_for_job(job: str, member: str, definition: Definition) -> str:
+    ordering = Ordering(inspection.look([*definition.units, member, job]))
+    if ordering.can_follow(job, member, definition):
+        return f"give it BindsTo= and After= on {member}"
+    return f"it starts before {member}, so run its command in ExecStartPre= of that unit instead"
+
+
+def _line_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
+    """Return the units with one more, in an order that `add` accepts; none if there is no such order.
+
+    A unit that a member needs comes as early as it can, and any other as late.
+    """
+    units = definition.units
+    ordering = Ordering(inspection.look([*units, name]))
+    lines = [(*units[:position], name, *units[position:]) for position in range(len(units) + 1)]
+    for line in lines if is_needed else reversed(lines):
+        if ordering.refusal(definition._replace(units=line)) is None:
+            return line
+    return ()
 
 
 def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:

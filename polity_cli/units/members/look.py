@@ -5,6 +5,8 @@ from typing import NamedTuple
 
 from polity_cli.system.systemd import State, is_down, names_in
 from polity_cli.units.definition import Definition
+from polity_cli.units.members.kinds.interface import related
+from polity_cli.units.members.parts import STARTS
 from polity_cli.units.members.sight import Sight
 from polity_cli.units.members.states import awaits_restart, is_dying, is_running, is_task, time_of
 
@@ -28,7 +30,7 @@ class Look(NamedTuple):
     def followers_of(self, unit: str) -> list[str]:
         """Return the followers that start with a named unit. A job of a timer is none of them."""
         followers = self.states.keys() - self.definition.units
-        return sorted(followers.intersection(names_in(self.states[unit]["Wants"])))
+        return sorted(followers.intersection(related(self.states[unit], *STARTS)))
 
     def has_crashed(self, unit: str) -> bool:
         state = self.states[unit]

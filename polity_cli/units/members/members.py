@@ -1,7 +1,7 @@
 """The members of a tie on this machine: its addresses, its named units, and the units that follow those.
 
-Sockets and units with BindsTo= follow a named unit. Each call of `systemctl` may hang while systemd is busy,
-so the thread that keeps the deadlines uses none of the methods that make such calls.
+Sockets, parts and units with BindsTo= follow a named unit. Each call of `systemctl` may hang while systemd is
+busy, so the thread that keeps the deadlines uses none of the methods that make such calls.
 """
 
 import os
@@ -13,10 +13,10 @@ from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members import cgroup, stop_commands
+from polity_cli.units.members import cgroup, parts, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.kinds.interface import Kind
+from polity_cli.units.members.kinds.interface import Kind, related
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
@@ -30,6 +30,7 @@ _PROPERTIES = (
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),
     *("ExecStart", "User", "Environment", "InactiveEnterTimestampMonotonic", *stop_commands.PROPERTIES),
+    *parts.PROPERTIES,
 )
 
 
@@ -71,6 +72,8 @@ class Members:
             for name in stage:  # the list grows, because a follower may have followers
                 if name in states:
                     followers = {*sockets_of(states[name]), *systemd.names_in(states[name]["BoundBy"])}
+                    if name == unit:
+                        followers.update(parts.parts_of(states[name]))
                     stage += sorted(followers - seen)
                     seen |= followers
             stages.insert(0, stage)
@@ -162,7 +165,7 @@ class Members:
         states = self.states
         own = set(self.definition.units)
         for state in states.values():
-            own.update(systemd.names_in(state["Wants"]))
+            own.update(related(state, *parts.STARTS))
         if failed := [name for name in own & states.keys() if states[name]["ActiveState"] == "failed"]:
             with suppress(Unfit):
                 systemd.systemctl("reset-failed", "--", *failed)

@@ -18,6 +18,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import is_mount
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.observer import pause_since
+from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import was_main_killed
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 
@@ -147,11 +148,19 @@ class Removal:
                 break
             if self._steps.is_killed and unit in self._members.definition.before_mounts:
                 self._steps.killed.update(self._members.kill(stage))
-            answers = [self._remove(name, states[name]) for name in reversed(stage) if name in states]
+            answers = [self._remove(name, states[name]) for name in self._due_in(stage, states)]
             left += [answer for answer in answers if answer]
             if is_mount(unit) and any(answers):
                 break
         return left
+
+    def _due_in(self, stage: list[str], states: dict[str, State]) -> list[str]:
+        """Return the units of a stage that may stop now. A service may need its parts until it is down."""
+        names = [name for name in reversed(stage) if name in states]
+        leader = states[stage[0]]
+        if self._steps.is_hurried or is_down(leader):
+            return names
+        return [name for name in names if name not in parts_of(leader)]
 
     def _may_stop_early(self, unit: str) -> bool:
         """Return whether a named unit may stop although something of a later one is left."""

@@ -1,7 +1,7 @@
 """Decides whether `polity service add` may tie these members: by the line, this node, and the cluster."""
 
 import shutil
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.drains import check_unreserved
@@ -21,9 +21,11 @@ from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
+from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
@@ -68,6 +70,7 @@ def admit(definition: Definition, seats: int, dropped: Collection[str], state_di
     check_node(definition, states, state_dir)
     tie, definition = choose_tie(definition, dropped)
     _check_no_unfinished_drop(tie, definition)
+    _check_parts_are_free(tie, states)
     check_fence(tie, definition)
     check_unreserved(definition.role)
     check_seats(definition.role, seats)
@@ -78,56 +81,26 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
     """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
     for unit in sorted(definition.units, key=is_mount, reverse=True):  # a wrong disk matters most
         kind_of(unit, states[unit]).check(states[unit], state_dir)
+    if states and (refusal := Ordering(states).refusal(definition)):
+        raise refusal
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
-    _check_order(definition.units)
     if definition.addresses:
         _check_addresses(definition)
 
 
-def _check_order(units: Sequence[str]) -> None:
-    for position, unit in enumerate(units[:-1]):
-        started_before = _started_before(unit, units)
-        for later in units[position + 1 :]:
-            if later in started_before:
+def _check_parts_are_free(tie: Tie, states: Mapping[str, State]) -> None:
+    """Raise BadInput if a unit would get the guards of two ties, which have the same file."""
+    parts = [part for state in states.values() for part in parts_of(state)]
+    others = [other for other in Tie.all() if other != tie]
+    for unit in (*states, *parts):
+        drop_in = read(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}")
+        for other in others:
+            if other.condition in drop_in:
                 raise BadInput(
-                    f"systemd starts {unit} after {later}",
-                    hint=f"name {later} first. To change the order of a mount that already has a role, run "
-                    "`polity service remove` first",
+                    f"{unit} moves with the role {other.definition().role} already",
+                    hint="units that belong together need one role. `polity service list` shows its members",
                 )
-
-
-def _started_before(unit: str, members: Collection[str]) -> set[str]:
-    """Return all units that systemd starts before this one, apart from the order that a new line replaces."""
-    states = systemd.closure([unit], ["After"])
-    found = set()
-    pending = [unit]
-    while pending:
-        later = pending.pop()
-        for earlier in systemd.names_in(states[later]["After"]):
-            is_replaced = later in members and earlier in members and _is_order_of_tie(earlier, later)
-            if earlier not in found and not is_replaced:
-                found.add(earlier)
-                pending.append(earlier)
-    return found
-
-
-def _is_order_of_tie(earlier: str, later: str) -> bool:
-    """Return whether only polity's drop-in orders two services. Mounts have implicit orders too."""
-    if is_mount(earlier) or is_mount(later):
-        return False
-    if f"\nAfter={earlier}\n" not in read(f"{systemd.FOLDER}/{later}.d/{DROP_IN}"):
-        return False
-    after = _declared(later, "After")
-    before = _declared(earlier, "Before")
-    if any("%" in name for name in (*after, *before)):  # a specifier may stand for the other unit
-        return False
-    return after.count(earlier) == 1 and later not in before
-
-
-def _declared(unit: str, relation: str) -> list[str]:
-    values = [value for key, value in systemd.settings(unit, "Unit") if key == relation]
-    return " ".join(values).split()
 
 
 def check_fence(tie: Tie, definition: Definition) -> None:

@@ -15,13 +15,13 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members import cgroup, stop_commands
 from polity_cli.units.members.kinds.interface import Kind, Roster, activity
 from polity_cli.units.members.mounts import point_of
+from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.sight import Sight
 from polity_cli.units.members.states import is_dying, is_running, is_task, time_of
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.tie import Tie
 from polity_cli.wire.ties import Effect, Flaw
 
-_BEFORE_POLITY = ("serf.service", "polity.service", "basic.target")
 _REMAINS_S = 4.0
 """The time that the other processes of a crashed service get to end, before a restart kills them."""
 
@@ -33,10 +33,13 @@ class ServiceKind(Kind):
     # Admission and inspection
 
     def check(self, state: State, state_dir: str) -> None:
-        if self.name in systemd.closure(_BEFORE_POLITY, ["After"]):
-            raise BadInput(
-                f"polity itself starts only after {self.name}", hint="name a unit that polity does not need"
-            )
+        for part in systemd.show(parts_of(state), ["ActiveState"]):
+            if is_running(state) and part["ActiveState"] == "failed":
+                raise BadInput(
+                    f"{part['Id']} has failed, which polity would take for a failure of {self.name}",
+                    hint=f"`systemctl status {shell_word(part['Id'])}` says why. Start it, or mask it if "
+                    f"{self.name} does not need it",
+                )
         if has_lost_its_daemon(state):
             raise BadInput(
                 f"{self.name} is active without a process, which polity would take for a failure",
@@ -108,7 +111,7 @@ RestartPreventExitStatus=
         return text
 
     def companions(self, state: State) -> list[str]:
-        return sockets_of(state)
+        return [*sockets_of(state), *parts_of(state)]
 
     # At work
 

@@ -1,0 +1,124 @@
+"""Checks a line against the order in which systemd starts units.
+
+systemd breaks an ordering cycle by dropping any one of its jobs, which may be the network's at a boot. A tie
+adds one chain: what the supervisor needs, the supervisor, and the members as the line names them. So it makes
+a cycle only if systemd orders two links of that chain the other way round.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+
+from polity_cli.errors import BadInput
+from polity_cli.system import systemd
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import DROP_IN, read
+from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.members.kinds.interface import related
+from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.members.parts import parts_of
+
+_BEFORE_SUPERVISOR = ("serf.service", "polity.service", "basic.target")
+_AFTER_SUPERVISOR = "multi-user.target"
+"""A target waits for the units that it wants."""
+
+
+class Ordering:
+    """systemd's order around the units of `states`, for any line of them. Each method may raise Unfit."""
+
+    def __init__(self, states: Mapping[str, State]) -> None:
+        self._states = states
+        self._after: defaultdict[str, set[str]] = defaultdict(set)
+        for name, state in systemd.closure({*states, *self._before_supervisor(states)}, ["After"]).items():
+            self._after[name].update(related(state, "After"))
+        # systemd unloads an unused unit, whose Before= then shows in no other unit's After=.
+        for name, state in systemd.closure(states, ["Before"]).items():
+            for later in related(state, "Before"):
+                self._after[later].add(name)
+
+    def refusal(self, definition: Definition) -> BadInput | None:
+        """Return why the units cannot start in the order of this line."""
+        return next(self._refusals(definition), None)
+
+    def can_follow(self, other: str, member: str, definition: Definition) -> bool:
+        """Return whether `other` can get After= on a member, or on its follower, without a cycle."""
+        units = definition.units
+        earlier = units[: units.index(member)] if member in units else units
+        return other not in self._started_before([*self._before_supervisor(units), *earlier, member], units)
+
+    def _refusals(self, definition: Definition) -> Iterator[BadInput]:
+        yield from self._conflicts_with_supervisor(definition)
+        units = definition.units
+        for position, unit in enumerate(units):
+            started_before = self._started_before([unit], units)
+            for later in units[position + 1 :]:
+                if later in started_before:
+                    yield self._wrong_order(f"systemd starts {unit} after {later}", unit, later)
+                elif later in related(self._states[unit], "BindsTo"):
+                    yield self._wrong_order(f"{unit} cannot run before {later} does", unit, later)
+
+    def _wrong_order(self, problem: str, unit: str, later: str) -> BadInput:
+        for part, whole in ((unit, later), (later, unit)):
+            if part in parts_of(self._states[whole]):
+                return BadInput(problem, hint=f"leave out {part}, which moves with {whole} anyway")
+        hint = f"name {later} first"
+        if is_mount(unit) or is_mount(later):
+            hint += (
+                ". To change the order of a mount that already has a role, run `polity service remove` first"
+            )
+        return BadInput(problem, hint=hint)
+
+    def _conflicts_with_supervisor(self, definition: Definition) -> Iterator[BadInput]:
+        units = definition.units
+        needs = self._before_supervisor(units)
+        needed = {*needs, *self._started_before(needs, units)}
+        for unit in definition.services:
+            for name in (unit, *parts_of(self._states[unit])):
+                if name in needed:
+                    yield BadInput(
+                        f"polity itself starts only after {name}",
+                        hint="name a unit that polity does not need",
+                    )
+        for unit in definition.before_mounts:  # the supervisor is ordered after these, to stop before them
+            if _AFTER_SUPERVISOR in self._started_before([unit], units):
+                yield BadInput(
+                    f"systemd starts {unit} after {_AFTER_SUPERVISOR}, which is too late for a mount",
+                    hint=f"name {unit} after the mounts, or take that order out of its unit",
+                )
+
+    def _before_supervisor(self, units: Collection[str]) -> list[str]:
+        needs = list(_BEFORE_SUPERVISOR)
+        for unit in units:
+            state = self._states[unit]
+            needs += [name for name in kind_of(unit, state).needed_by_supervisor(state) if name not in units]
+        return needs
+
+    def _started_before(self, units: Collection[str], members: Collection[str]) -> set[str]:
+        """Return what systemd starts before these units, apart from the order that a new line replaces."""
+        found: set[str] = set()
+        pending = list(units)
+        while pending:
+            later = pending.pop()
+            for earlier in self._after[later] - found:
+                is_replaced = later in members and earlier in members and _is_order_of_tie(earlier, later)
+                if not is_replaced:
+                    found.add(earlier)
+                    pending.append(earlier)
+        return found
+
+
+def _is_order_of_tie(earlier: str, later: str) -> bool:
+    """Return whether only polity's drop-in orders two services. Mounts have implicit orders too."""
+    if is_mount(earlier) or is_mount(later):
+        return False
+    if f"\nAfter={earlier}\n" not in read(f"{systemd.FOLDER}/{later}.d/{DROP_IN}"):
+        return False
+    after = _declared(later, "After")
+    before = _declared(earlier, "Before")
+    if any("%" in name for name in (*after, *before)):  # a specifier may stand for the other unit
+        return False
+    return after.count(earlier) == 1 and later not in before
+
+
+def _declared(unit: str, relation: str) -> list[str]:
+    values = [value for key, value in systemd.settings(unit, "Unit") if key == relation]
+    return " ".join(values).split()

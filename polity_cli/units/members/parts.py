@@ -1,0 +1,34 @@
+"""Finds the parts of a service: the units that it starts, and that systemd stops with it.
+
+An example is nfs-mountd, which starts before nfs-server. Nothing in its own file keeps it off a standby. So a
+part gets the guard of its service, and no order that could make a cycle. It then moves as any other follower.
+"""
+
+from polity_cli.system.systemd import State
+from polity_cli.units.members.kinds.interface import related
+
+PROPERTIES = (
+    *("BoundBy", "ConsistsOf", "Wants", "Requires", "BindsTo", "Before", "TriggeredBy"),
+    *("Type", "ExecStop", "ExecStopPost"),
+)
+STARTS = ("Wants", "Requires", "BindsTo")
+"""The relations by which the start of a unit starts others."""
+
+
+def parts_of(state: State) -> list[str]:
+    if not state["Id"].endswith(".service") or is_umbrella(state):
+        return []
+    started = [name for name in related(state, *STARTS) if name.endswith(".service")]
+    triggers = [name for name in related(state, "TriggeredBy") if name.endswith((".path", ".timer"))]
+    return [name for name in loosely_bound(state) if name in started or name in triggers]
+
+
+def loosely_bound(state: State) -> list[str]:
+    """Return the units that stop with this one, but that systemd would start without it."""
+    waiting = set(related(state, "BoundBy")) & set(related(state, "Before"))
+    return [name for name in related(state, "BoundBy", "ConsistsOf") if name not in waiting]
+
+
+def is_umbrella(state: State) -> bool:
+    """Return whether a service has no work of its own, as postgresql.service, which only groups others."""
+    return state["Type"] == "oneshot" and not (state["ExecStop"] or state["ExecStopPost"])
