@@ -16,7 +16,7 @@ from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
-from polity_cli.units.members import cgroup
+from polity_cli.units.members import cgroup, login_sessions
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.kinds.mount import DISK_WRITERS
 from polity_cli.units.members.kinds.registry import kind_of
@@ -30,6 +30,7 @@ _PROPERTIES = (
     *("Before", "SubState", "ControlGroup", "OnFailure", "User", "Environment", "ExecStop", "ExecStopPost"),
     *("Where", "FragmentPath", "SourcePath", "Requires", "Wants", "TimeoutStopUSec", "TimeoutUSec"),
     *("BindsTo", "RestartMaxDelayUSec", "RootDirectory", "RootImage", "ExecStartPre"),
+    *login_sessions.PROPERTIES,
 )
 _RESETS_CONDITIONS = re.compile(r"^\s*Condition\w+\s*=\s*$", re.MULTILINE)
 """An empty value of any condition removes all conditions, see systemd.unit(5)."""

@@ -11,6 +11,8 @@ folder=$1
 kill_grace=$2
 cgroup_root=$3
 shift 3
+records=/run/systemd/sessions
+claims=/run/polity-sessions
 
 # Like cgroup.kill, this spares stop commands, which alone have the variable SERVICE_RESULT.
 kill_processes_in() {
@@ -19,6 +21,42 @@ kill_processes_in() {
         xargs -r grep -Lz ^SERVICE_RESULT= |
         cut -d/ -f3 |
         while read -r pid; do kill -9 $pid; done
+}
+
+kill_groups() {
+    # A process may fork while its group is read.
+    for _ in 1 2 3; do
+        kill_processes_in "$@" 2>/dev/null
+    done
+}
+
+field() {
+    sed -n "s/^$1=//p" $record
+}
+
+# Prints logind's records of the sessions that belong to a unit. login_sessions.py explains the rules.
+sessions_of() {
+    mark=polity-$(printf %s $1 | tr '\134' +)
+    grep -rlxF DESKTOP=$mark $records | while read -r record; do
+        service=$(field SERVICE)
+        case $service,$(field TTY) in
+            su, | su-l, | runuser, | runuser-l, | sudo, | sudo-i,) echo $record ;;
+            ?*,*) test "$service" = "$(systemctl show --value -p PAMName -- $1)" && echo $record ;;
+        esac
+    done
+    grep -rlxF $mark $claims | while read -r claim; do
+        record=$records/${claim##*/}
+        grep -qxF "$(field MONOTONIC)" $claim && echo $record
+    done
+}
+
+kill_sessions_of() {
+    for record in $(sessions_of $1); do
+        scope=$(field SCOPE)
+        if test -n "$scope" && ! grep -qz ^SERVICE_RESULT= "/proc/$(field LEADER)/environ"; then
+            kill_groups "$cgroup_root/user.slice/user-$(field UID).slice/$scope"
+        fi
+    done
 }
 
 for address in "$@"; do
@@ -35,13 +73,15 @@ if test -e $folder/permit; then
     timeout $kill_grace systemctl stop -- $units
 fi
 
-# A main process may have left its group, as with PAMName=.
+# A main process may have moved to any other control group.
 systemctl kill --kill-who=main --signal=KILL -- $units 2>/dev/null &
 groups=$(systemctl show --value -p ControlGroup -- $units | sed -n "s,^/.,$cgroup_root&,p")
 if test -n "$groups"; then
-    # A process may fork while its group is read.
-    for _ in 1 2 3; do
-        kill_processes_in $groups 2>/dev/null
+    kill_groups $groups
+fi
+if test -d $records; then
+    for unit in $units; do
+        kill_sessions_of $unit 2>/dev/null &
     done
 fi
 wait

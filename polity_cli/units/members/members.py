@@ -13,7 +13,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members import cgroup, parts, stop_commands
+from polity_cli.units.members import cgroup, login_sessions, parts, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.interface import Kind, related
@@ -31,6 +31,7 @@ _PROPERTIES = (
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),
     *("ExecStart", "User", "Environment", "InactiveEnterTimestampMonotonic", *stop_commands.PROPERTIES),
     *parts.PROPERTIES,
+    *login_sessions.PROPERTIES,
 )
 
 
@@ -58,6 +59,8 @@ class Members:
             states = dict(zip(names, systemd.show(names, _PROPERTIES), strict=True))
             self.states = states
             self._cgroups = self._cgroups | _control_groups(states)  # another thread may read the old one
+            for state in states.values():
+                login_sessions.claim(state)
             self.stages = self._find_stages(states)
             if self.names == names:
                 return states
@@ -124,7 +127,11 @@ class Members:
             return f"{UNCHECKED} {name}: {error}"
 
     def processes_of(self, name: str) -> set[int]:
-        return cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
+        """Return the processes in a unit's control group and in its login sessions. Raises OSError."""
+        found = cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
+        if state := self.states.get(name):
+            found |= login_sessions.processes_of(state)
+        return found
 
     def kill(self, names: Collection[str] = ()) -> set[str]:
         """Kill the processes of services, but no stop command. Returns the services that had any.
@@ -134,10 +141,13 @@ class Members:
         names = names or {*self.names, *self._cgroups} - set(self.definition.before_mounts)
         killed = set()
         for name in names:
+            state = self.states.get(name, {})
+            if state and login_sessions.kill(state):
+                killed.add(name)
             if name in self._cgroups and cgroup.kill([self._cgroups[name]]):
                 killed.add(name)
-            # PAMName= moves a main process to the control group of a session.
-            if main_pid := int(self.states.get(name, {}).get("MainPID") or 0):
+            # A main process may have moved to any other control group.
+            if main_pid := int(state.get("MainPID") or 0):
                 processes.signal_all([main_pid], signal.SIGKILL)
                 killed.add(name)
         return killed

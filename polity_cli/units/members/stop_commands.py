@@ -11,6 +11,7 @@ from typing import NamedTuple
 from polity_cli.system import files, systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.members.containers import Container, uses_engine
+from polity_cli.units.members.login_sessions import MARK_VARIABLE
 from polity_cli.units.members.states import has_main_ended_first, is_task, time_of, was_main_killed
 
 PROPERTIES = (
@@ -106,4 +107,6 @@ StartLimitIntervalSec=0
 Type=oneshot
 TimeoutStartSec={state["TimeoutStopUSec"]}
 Environment=SERVICE_RESULT={state["Result"]}
+# Otherwise a session of these commands would be ended as a leftover of the service.
+UnsetEnvironment={MARK_VARIABLE}
 """

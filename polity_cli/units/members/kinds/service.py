@@ -12,7 +12,7 @@ from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import cgroup, stop_commands
+from polity_cli.units.members import cgroup, login_sessions, stop_commands
 from polity_cli.units.members.kinds.interface import Kind, Roster, activity
 from polity_cli.units.members.mounts import point_of
 from polity_cli.units.members.parts import parts_of
@@ -59,6 +59,7 @@ class ServiceKind(Kind):
             yield Flaw(
                 Effect.UNFIT, f"{self.name} refuses to be started or stopped", "tie the unit that starts it"
             )
+        yield from login_sessions.flaws(state)
 
     def needed_file(self, state: State) -> str:
         if state["RootDirectory"] or state["RootImage"]:
@@ -105,6 +106,7 @@ Restart={"on-failure" if state["Type"] == "oneshot" else "always"}
 RestartSec=infinity
 RestartPreventExitStatus=
 """
+        text += login_sessions.mark_setting(self.name, state)
         # Since version 254, systemd lowers RestartSec= to this limit. Earlier ones would warn of the keys.
         if state["RestartMaxDelayUSec"]:
             text += "RestartMaxDelaySec=infinity\nRestartSteps=0\n"
@@ -119,6 +121,7 @@ RestartPreventExitStatus=
         """A service needs nothing."""
 
     def sight(self, members: Roster, state: State) -> Sight:
+        login_sessions.claim(state)  # a new session changes no state of the unit
         if self.name in members.definition.units and has_lost_its_daemon(state):
             return Sight(lost=f"{self.name} has no process left")
         return Sight()
@@ -194,7 +197,9 @@ def sockets_of(state: State) -> list[str]:
 def has_lost_its_daemon(state: State) -> bool:
     """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
     has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
-    return has_exited and not cgroup.processes_in({state["ControlGroup"]} - {""})
+    if not has_exited or cgroup.processes_in({state["ControlGroup"]} - {""}):
+        return False
+    return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
 
 
 def _need_of(mount: str) -> str:

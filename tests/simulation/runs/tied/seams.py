@@ -10,7 +10,7 @@ from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
-from polity_cli.system import files, processes, systemd, systemd_signals, threads
+from polity_cli.system import logind, files, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.address_keeper import AddressKeeper
@@ -47,6 +47,7 @@ def _replace_system(patch, here):
     patch.setattr(systemd_signals, "listener", listener)
     patch.setattr(systemd, "run", lambda *words, **_: here().run(*words))
     patch.setattr(cgroup, "processes_in", lambda groups: here().processes_in(groups))
+    patch.setattr(logind, "sessions", list)
     patch.setattr(cgroup, "is_stop_command", lambda pid: False)
     patch.setattr(processes, "signal_all", lambda pids, number: here().signal_all(pids, number))
     patch.setattr(processes, "describe", str)

@@ -1,0 +1,190 @@
+"""Finds the login sessions that belong to a service.
+
+With PAMName= or su(1), pam_systemd(8) moves processes from the unit's control group into that of a session.
+Such a session belongs to the service only by one of two proofs, which `last_resort.sh` reads too:
+
+- The *mark* is a variable of the unit's drop-in, which pam_systemd copies into logind's record.
+- A *claim* is a file that notes a session whose descent from the service was seen. It serves followers,
+  and services that have started before they got the drop-in.
+
+sshd and its like would pass both on to people. So only sessions of the unit's PAMName= count, and those of
+su and its like that have no terminal.
+"""
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from math import inf
+
+from polity_cli.consensus.shell import shell_word
+from polity_cli.system import files, logind, processes, systemd
+from polity_cli.system.logind import LoginSession
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import read
+from polity_cli.units.members import cgroup
+from polity_cli.units.members.states import time_of
+from polity_cli.wire.ties import Effect, Flaw
+
+PROPERTIES = (
+    *("PAMName", "MainPID", "ExecStartPost", "InactiveExitTimestampMonotonic"),
+    *("ActiveEnterTimestampMonotonic", "InactiveEnterTimestampMonotonic"),
+)
+MARK_VARIABLE = "XDG_SESSION_DESKTOP"
+CLAIMS = "/run/polity-sessions"
+_MARK_PREFIX = "polity-"
+_SU_SERVICES = ("su", "su-l", "runuser", "runuser-l", "sudo", "sudo-i")
+_SU_CALL = re.compile(r"^(?!\s*#).*\b(su|runuser|sudo)\b", re.MULTILINE)
+_BACKGROUND_S = 10.0
+"""How long a start script may still be calling su after systemd counts its unit as started."""
+
+
+def mark_setting(unit: str, state: State) -> str:
+    """Return the line of the drop-in that marks a unit's sessions; "" if the unit names a real desktop."""
+    if re.search(rf"\b{MARK_VARIABLE}=(?!{_MARK_PREFIX})", state["Environment"]):
+        return ""
+    return f"Environment={MARK_VARIABLE}={_mark_of(unit)}\n"
+
+
+def processes_of(state: State) -> set[int]:
+    """Return the processes in the sessions of a service. Raises OSError."""
+    return _processes_in(_sessions_of(state))
+
+
+def kill(state: State) -> set[int]:
+    """Kill the processes in a service's sessions, but no stop command. Returns the killed."""
+    with suppress(OSError):  # the stop tries again, and meanwhile counts the service as present
+        # su clears the environment of its command, so only the leader shows that it is a stop command.
+        doomed = [session for session in _sessions_of(state) if not cgroup.is_stop_command(session.leader)]
+        return cgroup.kill(session.control_group for session in doomed)
+    return set()
+
+
+def claim(state: State) -> None:
+    """Note the unmarked sessions of a service, because their descent ends with its main process."""
+    with suppress(OSError):  # the next observation tries again
+        for session in _sessions_of(state):
+            if not _recorded_mark(session):
+                os.makedirs(CLAIMS, 0o755, exist_ok=True)
+                _remove_old_claims()
+                text = f"{_mark_of(state['Id'])}\n{session.opened_us}\n"
+                files.replace(f"{CLAIMS}/{session.id}", text.encode(), 0o644)
+
+
+def unproven_processes(state: State) -> set[int]:
+    """Return the processes that the latest start seems to have left in sessions. Never signal them.
+
+    Another unit may have called su at the same time. Raises OSError.
+    """
+    orphans = [
+        session
+        for session in _candidates(state)
+        if _opened_at_start(session, state, _BACKGROUND_S)
+        and not _recorded_mark(session)
+        and not _descends(session, state)
+        and not session.has_terminal
+        and session.leader not in _processes_in([session])
+    ]
+    if not orphans:
+        return set()
+    if state["PAMName"] or _calls_su(state):
+        return _processes_in(orphans)
+    if state["SubState"] == "exited":  # a script that the start has called may call su
+        return _processes_in(session for session in orphans if _opened_at_start(session, state, 0))
+    return set()
+
+
+def flaws(state: State) -> Iterator[Flaw]:
+    """Yield a flaw while a service seems to have processes that polity would not end. Raises OSError."""
+    if pids := unproven_processes(state):
+        unit = state["Id"]
+        yield Flaw(
+            Effect.UNGUARDED,
+            f"{unit} seems to have left {processes.describe([min(pids)])} in a login session, where polity "
+            "cannot end it",
+            f"polity must start the unit: when it may stop, run `systemctl stop {shell_word(unit)}` before "
+            "a first `add`, or else restart it. If this comes back, replace su or sudo in its start with "
+            "`setpriv --reuid=USER --regid=GROUP --init-groups COMMAND`",
+        )
+
+
+def _mark_of(unit: str) -> str:
+    return _MARK_PREFIX + unit.replace("\\", "+")  # logind refuses a backslash
+
+
+def _sessions_of(state: State) -> list[LoginSession]:
+    return [session for session in _candidates(state) if _belongs_to(session, state)]
+
+
+def _candidates(state: State) -> Iterator[LoginSession]:
+    """Yield the sessions of a sort that this unit could have opened for its own work."""
+    if not state["Id"].endswith(".service"):
+        return
+    for session in logind.sessions():
+        is_of_pam_name = bool(state["PAMName"]) and session.pam_service == state["PAMName"]
+        is_of_su = session.pam_service in _SU_SERVICES and not session.has_terminal
+        if is_of_pam_name or is_of_su:
+            yield session
+
+
+def _belongs_to(session: LoginSession, state: State) -> bool:
+    if mark := _recorded_mark(session):
+        return mark == _mark_of(state["Id"])
+    return _descends(session, state)
+
+
+def _recorded_mark(session: LoginSession) -> str:
+    """Return the mark in logind's record or in a claim, or ""."""
+    if session.desktop.startswith(_MARK_PREFIX):
+        return session.desktop
+    match read(f"{CLAIMS}/{session.id}").split():
+        case [mark, opened_us] if opened_us == str(session.opened_us):
+            return mark
+    return ""
+
+
+def _descends(session: LoginSession, state: State) -> bool:
+    """Return whether the running processes prove that the service has opened this session."""
+    main_pid = int(state["MainPID"] or 0)
+    inside = _processes_in([session]) - {0}
+    if main_pid in inside:
+        # A PID file may also name a daemon that was started by hand.
+        return main_pid == session.leader or _opened_at_start(session, state, 0)
+    if session.leader not in inside:
+        return False
+    parents = cgroup.processes_in({state["ControlGroup"]} - {"", "/"})
+    return any(session.leader in processes.children(parent) for parent in parents)
+
+
+def _opened_at_start(session: LoginSession, state: State, margin_s: float) -> bool:
+    began_s = time_of(state, "InactiveExit")
+    ends_s = [time_of(state, event) for event in ("ActiveEnter", "InactiveEnter")]
+    ended_s = min((end_s for end_s in ends_s if end_s >= began_s), default=inf)
+    return 0 < began_s <= session.opened_us / 1e6 <= ended_s + margin_s
+
+
+def _calls_su(state: State) -> bool:
+    """Return whether a start command, or a script that it names, mentions su or its like."""
+    commands = systemd.commands_in(f"{state['ExecStartPre']} {state['ExecStart']} {state['ExecStartPost']}")
+    lines = [command.line for command in commands]
+    scripts = [_script_at(word) for line in lines for word in line.split() if word.startswith("/")]
+    return any(_SU_CALL.search(text) for text in [*lines, *scripts])
+
+
+def _script_at(path: str) -> str:
+    if os.path.isfile(path):
+        with suppress(OSError), open(path, errors="replace") as file:
+            if file.read(2) == "#!":
+                return file.read(1 << 18)  # an archive may follow the script
+    return ""
+
+
+def _processes_in(sessions: Iterable[LoginSession]) -> set[int]:
+    groups = [session.control_group for session in sessions]
+    return cgroup.processes_in(groups) if groups else set()
+
+
+def _remove_old_claims() -> None:
+    for name in filter(str.isalnum, os.listdir(CLAIMS)):
+        if not os.path.exists(f"{logind.RECORDS}/{name}"):
+            os.unlink(f"{CLAIMS}/{name}")

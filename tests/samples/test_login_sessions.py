@@ -1,0 +1,109 @@
+"""Services whose processes a real logind moves into login sessions."""
+
+import pytest
+
+from tests.samples.hosts import set_up, wait_for
+from tests.samples.machine import Site, obstacle
+from tests.support.needs import demand
+
+pytestmark = pytest.mark.slow
+
+LOGIND = """
+cd /etc/systemd/system
+cp /lib/systemd/system/dbus.service /lib/systemd/system/dbus.socket .
+printf '[Service]\\nType=oneshot\\nRemainAfterExit=yes\\nExecStart=true\\n' >user@.service
+cp user@.service user-runtime-dir@.service
+printf '[Service]\\nBusName=org.freedesktop.login1\\nExecStart=/lib/systemd/systemd-logind\\n' >logind.service
+printf '%s required pam_permit.so\\n' auth account >/etc/pam.d/app
+echo 'session required pam_systemd.so' >>/etc/pam.d/app
+cp /etc/pam.d/app /etc/pam.d/su-l
+useradd --home-dir /tmp --shell /bin/sh app
+systemctl daemon-reload
+systemctl start dbus
+systemctl start logind
+"""
+# Each worker ignores TERM, and has neither its parent nor its environment.
+WORKER = """#!/bin/sh
+trap '' TERM
+setsid --fork env -i flock --shared --no-fork /tmp/$1.lock sleep infinity
+while flock --nonblock /tmp/$1.lock true; do sleep 0.1; done
+"""
+DAEMON = "Type=forking\nRemainAfterExit=yes\nGuessMainPID=no\n"
+UNITS = {
+    "pam": "User=app\nPAMName=app\nExecStart=sh -c 'worker pam; exec sleep infinity'",
+    "script": f"{DAEMON}ExecStart=su - app -c 'worker script'",
+    "other": f"{DAEMON}ExecStart=su - app -c 'worker other'",
+    # Like a terminal in a browser, this passes its environment on to a person.
+    "terminal": "ExecStart=sh -c 'person; exec sleep infinity'",
+}
+PERSON = """#!/bin/sh
+script --quiet --command "su - app -c 'nohup worker person'" /dev/null
+"""
+
+
+@pytest.fixture(scope="module")
+def host():
+    demand(obstacle())
+    with Site(1) as site:
+        host = site["db1"]
+        host.install("/usr/local/bin/worker", WORKER, mode=0o755)
+        host.install("/usr/local/bin/person", PERSON, mode=0o755)
+        for name, settings in UNITS.items():
+            host.install(f"/etc/systemd/system/{name}.service", f"[Service]\n{settings}\n")
+        host.do(f"chmod 1777 /tmp\n{LOGIND}")
+        host.do("systemctl start other")
+        set_up(site, "--expect=1")
+        yield host
+
+
+def workers(host, name):
+    found = host.run(f"find /proc/[0-9]*/fd -lname /tmp/{name}.lock").stdout
+    pids = {path.split("/")[2] for path in found.split()}
+    return {pid for pid in pids if host.read(f"/proc/{pid}/comm") == "sleep\n"}
+
+
+def await_workers(host, *names):
+    wait_for(lambda: all(workers(host, name) for name in names), 60, f"{names}", seen=host.log)
+
+
+def kill_supervisor(host, name):
+    """Leaves the stop to the last resort, without a next supervisor."""
+    unit = f"polity-service@{name}.service"
+    host.install(f"/etc/systemd/system/{unit}.d/once.conf", "[Service]\nRestart=no\n")
+    host.do(f"systemctl daemon-reload; systemctl kill --kill-who=main --signal=KILL {unit}")
+    wait_for(lambda: host.property(unit, "ActiveState") == "failed", 60, "the last resort", seen=host.log)
+
+
+def test_a_daemon_of_unproven_origin_is_refused_and_left_alone(host):
+    refused = host.run("polity service add other")
+    assert refused.returncode
+    assert "login session" in refused.stderr
+    assert "setpriv" in refused.stderr
+    assert workers(host, "other")
+
+
+def test_sessions_are_watched_and_ended_with_their_services(host):
+    host.do("systemctl start pam")
+    await_workers(host, "pam")
+    adopted = workers(host, "pam")
+    assert "/session-" in host.read(f"/proc/{min(adopted)}/cgroup")
+    host.do("polity service add pam terminal script --restarts 3 --stop-timeout 1")
+    await_workers(host, "script", "person")
+    wait_for(lambda: host.run("polity status").returncode == 0, 60, "a green status", seen=host.log)
+    assert workers(host, "pam") == adopted
+    assert "no process left" not in host.log()
+
+    (daemon,) = workers(host, "script")
+    host.do(f"kill -9 {daemon}")
+    wait_for(lambda: workers(host, "script") - {daemon}, 60, "the restart", seen=host.log)
+
+    kill_supervisor(host, "script")
+    wait_for(lambda: not workers(host, "pam") | workers(host, "script"), 30, "the workers to end")
+    assert workers(host, "person")
+
+    host.do("systemctl start polity-service@script")
+    await_workers(host, "pam", "script")
+    host.do("polity pause script")
+    assert not workers(host, "pam") | workers(host, "script")
+    assert workers(host, "person")
+    assert workers(host, "other")
