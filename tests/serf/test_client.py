@@ -87,6 +87,19 @@ def test_the_error_of_a_key_command_has_the_messages_of_the_nodes():
         assert client.list_keys().keys == {"c2VjcmV0": 3}
 
 
+def test_a_ping_has_nil_as_its_payload():
+    payloads = []
+
+    def script(peer):
+        _, seq, body = peer.request()
+        payloads.append(body["Payload"])
+        peer.answer(seq)
+
+    with agent(script) as client:
+        client.query("_serf_ping", request_ack=True)
+    assert payloads == [None]
+
+
 def test_requests_have_the_keys_that_serf_expects():
     asked = []
 
