@@ -70,6 +70,8 @@ def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **give
             run_of(definition, given).bounds.check()
             if given["cron_environment"] is None:
                 definition = install.with_default_environment(definition)
+            if given["cron_umask"] is None:
+                definition = install.with_default_umask(definition)
             return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
         except PolityError as error:
             if not as_json:

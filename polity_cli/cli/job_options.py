@@ -79,6 +79,12 @@ class JobCommand(RunCommand):
                 "[on for a new job; an existing job keeps its setting].",
             ),
             click.Option(
+                ["--cron-umask/--no-cron-umask"],
+                default=None,
+                help="Give CMD the umask that cron would give it "
+                "[as --cron-environment; an existing job keeps its setting].",
+            ),
+            click.Option(
                 ["--private-output"],
                 is_flag=True,
                 help="`polity job logs` shows the output only to root on the node that ran CMD.",
@@ -112,6 +118,7 @@ def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
         chdir=folder,
         with_service=_service_of(given["with_service"], role),
         has_cron_environment=bool(given["cron_environment"]),
+        has_cron_umask=bool(given["cron_umask"]),
     )
 
 

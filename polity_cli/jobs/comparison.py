@@ -9,8 +9,8 @@ from polity_cli.jobs.program import account_of
 from polity_cli.run.job import LINGER_S, Job
 
 _OF_THE_NODE = (*LOCATION, "since")
-_OF_THE_VERSION = ("cron_environment",)
-"""One line gives a new job this flag, and leaves a job of an earlier version without it."""
+_OF_THE_VERSION = ("cron_environment", "cron_umask")
+"""One line gives a new job these flags, and leaves a job of an earlier version without them."""
 _SCHEDULE = ("at", "time_zone")
 """`status/schedules.py` compares these by their times."""
 _RUN = Job("", ())

@@ -30,6 +30,8 @@ class Definition(NamedTuple):
     """The role of the service on whose node the job runs."""
     has_cron_environment: bool = False
     """Whether the command gets /etc/environment and its user's limits. Units before 0.2.0 lack the flag."""
+    has_cron_umask: bool = False
+    """Units up to 0.2.0 lack the flag."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -62,6 +64,8 @@ class Definition(NamedTuple):
         words += [f"{option}={value}" for option, value in self._surroundings()]
         if self.has_cron_environment:
             words.append("--cron-environment")
+        if self.has_cron_umask:
+            words.append("--cron-umask")
         if self.is_private:
             words.append("--private-output")
         return [*words, "--", self.role, *self.argv]
@@ -85,6 +89,8 @@ class Definition(NamedTuple):
             words.append(self.role)
         if not self.has_cron_environment:
             words.append("--no-cron-environment")
+        if self.has_cron_umask != self.has_cron_environment:
+            words.append("--cron-umask" if self.has_cron_umask else "--no-cron-umask")
         if self.is_private:
             words.append("--private-output")
         for option, value in options:
@@ -121,6 +127,7 @@ class Definition(NamedTuple):
             with_service=given.pop("with", ""),
             is_private=given.pop("private_output", None) is not None,
             has_cron_environment=given.pop("cron_environment", None) is not None,
+            has_cron_umask=given.pop("cron_umask", None) is not None,
             options=given,
         )
 

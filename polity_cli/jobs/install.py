@@ -48,6 +48,14 @@ def with_default_environment(job: Definition) -> Definition:
     return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
+def with_default_umask(job: Definition) -> Definition:
+    """Let the umask follow the environment, unless this node has the job with that environment already."""
+    old = JobUnits.of(job.role).definition()
+    if old is not None and old.has_cron_environment == job.has_cron_environment:
+        return job._replace(has_cron_umask=old.has_cron_umask)
+    return job._replace(has_cron_umask=job.has_cron_environment)
+
+
 def plan(wanted: Mapping[str, str]) -> Changes:
     """Return those of the `wanted` texts, by their paths, that differ from this machine's files."""
     return Changes({path: text for path, text in wanted.items() if read(path) != text}, [])

@@ -12,6 +12,7 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.environment import system_variables
 from polity_cli.jobs.limits import Limit, limits_of, own_limit
+from polity_cli.jobs.umask import cron_umask
 from polity_cli.system import processes
 from polity_cli.system.log import logger
 
@@ -39,6 +40,8 @@ def command_of(job: Definition) -> tuple[str, ...]:
     if job.has_cron_environment:
         variables = system_variables(os.environ) | variables
         limiting = _limiting(account_of(job.user))
+    if job.has_cron_umask:
+        limiting += _masking(account_of(job.user))
     argv = job.argv
     # The program may be on the disk of the job's service. Then only env(1) can be found for now.
     if variables or job.chdir or job.with_service:
@@ -79,6 +82,14 @@ def _limiting(account: pwd.struct_passwd) -> list[str]:
     if priority is not None:
         words += [_tool("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
     return words
+
+
+def _masking(account: pwd.struct_passwd) -> list[str]:
+    """Return the words before a command that give it cron's umask. polity's own files must not get it."""
+    umask = cron_umask(account.pw_name)
+    if umask is None:
+        return []
+    return [_tool("sh"), "-c", f'umask {umask:03o} && exec "$@"', "polity"]
 
 
 def _allowed(limit: Limit) -> Limit:

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.jobs import environment, limits, program
+from polity_cli.jobs import environment, install, limits, program, umask
 from polity_cli.jobs.definition import Definition
 from polity_cli.jobs.limits import Limit, limits_of, own_limit
 from polity_cli.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import JobUnits
 
 DAEMON, ROOT = pwd.getpwnam("daemon"), pwd.getpwuid(0)
 JOB = Definition("sync", ("env",), Schedule("@daily", "UTC"), has_cron_environment=True)
@@ -104,3 +105,33 @@ def test_a_program_may_have_an_equals_sign_in_its_name(etc: Path) -> None:
     (script := etc / "a=b").write_text("#!/bin/sh\necho $A")
     script.chmod(0o755)
     assert output_of(JOB._replace(argv=(str(script),), env=("A=1",))) == ["1"]
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("rule", "of_unit", "expected"),
+    [
+        ("session optional pam_umask.so umask=027 nousergroups", 0o022, "0027"),
+        ("session [default=ok] pam_umask.so umask=027 usergroups # why", 0o022, "0007"),
+        ("session optional pam_umask.so umask=027", 0o002, "0002"),
+        ("# session optional pam_umask.so umask=027", 0o022, "0022"),
+        ("session optional /lost/pam_umask.so", 0o022, "0077"),
+    ],
+)
+def test_a_new_job_gets_the_umask_of_cron(etc, monkeypatch, rule, of_unit, expected):
+    monkeypatch.setattr(umask, "FOLDER", str(etc))
+    (etc / "cron").write_text("session required pam_deny.so\n@include common\n")
+    (etc / "common").write_text(f"{rule}\nsession include cron\n")
+    earlier = JOB._replace(argv=("sh", "-c", "umask"), user="daemon")
+    before = os.umask(of_unit)
+    try:
+        assert output_of(earlier._replace(has_cron_umask=True)) == [expected]
+        assert output_of(earlier) == [f"{of_unit:04o}"]
+    finally:
+        os.umask(before)
+
+
+@pytest.mark.parametrize(("old", "expected"), [(None, True), (JOB, False)])
+def test_a_repeated_add_keeps_the_umask(monkeypatch, old, expected):
+    monkeypatch.setattr(JobUnits, "definition", lambda _: old)
+    assert install.with_default_umask(JOB).has_cron_umask == expected

@@ -1,0 +1,75 @@
+"""Finds the umask that cron would give a user, by asking pam_umask(8) alone.
+
+No file tells all: whether the module opens files to the user's own group depends on how it was built.
+It may also change limits and priority, so it runs in a process of its own.
+"""
+
+import ctypes
+import os
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd
+from polity_cli.system.log import logger
+from polity_cli.system.unit_files import read
+
+FOLDER = "/etc/pam.d"
+_SERVICES = ("cron", "crond", "common-session-noninteractive")
+"""Debian's, Red Hat's, and what Debian's would include if cron were installed."""
+_DEFAULT = 0o022
+"""What systemd gives to cron and to a job."""
+_PRIVATE = 0o077
+_PAM_SILENT = 0x8000
+_INCLUDE = re.compile(r"\s*(?:@include|-?session\s+(?:include|substack))\s+(\S+)")
+_MODULE = re.compile(r"\s*-?session\s.*?(\S*pam_umask\.so.*)")
+
+
+def cron_umask(user: str) -> int | None:
+    """Return the umask for a job's command; None to keep that of its unit. A drop-in's UMask= wins."""
+    service = next((name for name in _SERVICES if os.path.exists(f"{FOLDER}/{name}")), None)
+    if service is None or f"Umask:\t{_DEFAULT:04o}" not in read("/proc/self/status"):
+        return None
+    rules = "".join(_umask_rules(service))
+    if not rules:
+        return None
+    try:
+        return int(systemd.run(sys.executable, "-P", "-m", __name__, user, rules))
+    except (Unfit, ValueError) as error:
+        logger.warning("the job gets the umask %03o, because PAM does not tell cron's: %s", _PRIVATE, error)
+        return _PRIVATE
+
+
+def _umask_rules(service: str, including: tuple[str, ...] = ()) -> Iterator[str]:
+    """Yield a rule for each use of pam_umask in a PAM service and in the files that it includes."""
+    if service in including:
+        return
+    for line in read(os.path.join(FOLDER, service)).replace("\\\n", " ").splitlines():
+        rule = line.partition("#")[0]
+        if included := _INCLUDE.match(rule):
+            yield from _umask_rules(included[1], (*including, service))
+        elif module := _MODULE.match(rule):
+            yield f"session required {module[1]}\n"
+
+
+def _print_umask(user: str, rules: str) -> None:
+    """Open a PAM session that has only these rules, and print the umask that they have set."""
+    pam = ctypes.CDLL("libpam.so.0")
+    handle = ctypes.c_void_p()
+    no_conversation = (ctypes.c_void_p * 2)()
+    with TemporaryDirectory() as folder:
+        Path(folder, "other").write_bytes(os.fsencode(rules))  # PAM's fallback for any service
+        error = pam.pam_start_confdir(
+            b"polity", os.fsencode(user), no_conversation, os.fsencode(folder), ctypes.byref(handle)
+        )
+        error = error or pam.pam_open_session(handle, _PAM_SILENT)
+    if error:
+        sys.exit(f"PAM's error {error}")
+    sys.stdout.write(str(os.umask(_PRIVATE)))
+
+
+if __name__ == "__main__":
+    _print_umask(*sys.argv[1:])
