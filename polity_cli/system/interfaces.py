@@ -18,6 +18,7 @@ _ROUTE = struct.Struct("=BBxxBBBB4x")  # family, prefix length, table, protocol,
 _ERROR = 2
 _RTM_NEWLINK = 16
 _RTM_DELLINK = 17
+_RTM_SETLINK = 19
 _RTM_NEWADDR = 20
 _RTM_DELADDR = 21
 _RTM_GETADDR = 22
@@ -35,6 +36,9 @@ _IFA_CACHEINFO = 6
 _IFA_FLAGS = 8
 _IFA_RT_PRIORITY = 9
 _IFLA_IFNAME = 3
+_IFLA_AF_SPEC = 26
+_IFLA_INET_CONF = 1
+_DEVCONF_PROMOTE_SECONDARIES = 20
 _RTA_DST = 1
 _RTA_OIF = 4
 _RTA_PRIORITY = 6
@@ -156,11 +160,14 @@ def assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -
 
 
 def assign_with_route(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
-    """Assign `as_floating(address)`, with a route to the subnet that ends with it. Raises OSError."""
+    """Assign an address with its prefix, and a route to the subnet that ends with it. Raises OSError.
+
+    In IPv4, the prefix makes it the source of the routes through a gateway in that subnet.
+    """
     if address.version == 6:
         _assign(address, card, lifetime_s, 0)
         return
-    assign(as_floating(address), card, lifetime_s)
+    assign(address, card, lifetime_s)
     subnet = address.network
     head = _ROUTE.pack(socket.AF_INET, subnet.prefixlen, _MAIN_TABLE, _BY_KERNEL, _SCOPE_LINK, _UNICAST)
     attributes = {
@@ -170,6 +177,13 @@ def assign_with_route(address: IPv4Interface | IPv6Interface, card: int, lifetim
         _RTA_PREFSRC: address.packed,
     }
     _request(_RTM_NEWROUTE, _CREATE_OR_REPLACE, head, attributes)
+
+
+def promote_secondaries(card: int) -> None:
+    """Let a card keep the other IPv4 addresses of a subnet when the first one goes. Raises OSError."""
+    setting = _attribute(_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
+    of_ipv4 = _attribute(socket.AF_INET, _attribute(_IFLA_INET_CONF, setting))
+    _request(_RTM_SETLINK, 0, _LINK.pack(socket.AF_UNSPEC, 0, card, 0, 0), {_IFLA_AF_SPEC: of_ipv4})
 
 
 def as_floating(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6Interface:
@@ -224,10 +238,14 @@ def _change(kind: int, flags: int, entry: Assigned, attributes: dict[int, bytes]
 def _request(kind: int, flags: int, head: bytes, attributes: dict[int, bytes]) -> None:
     body = head
     for key, value in attributes.items():
-        body += _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), key) + value
+        body += _attribute(key, value)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags | _ACKNOWLEDGED_REQUEST, 1, 0) + body)
         _check(kernel.recv(65536)[_HEADER.size :])
+
+
+def _attribute(key: int, value: bytes) -> bytes:
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), key) + value
 
 
 def _check(answer: bytes) -> None:
@@ -314,11 +332,12 @@ def _parse(message: bytes) -> OwnAddress | None:
     address = ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
     label = os.fsdecode(attributes.get(_IFA_LABEL, b"").rstrip(b"\0"))
     is_secondary = bool(flags & _SECONDARY)
+    is_floating = attributes.get(_IFA_RT_PRIORITY) == _FLOATING_METRIC
     return OwnAddress(
         str(address),
         label or interface,
         is_temporary=bool(flags & _DEPRECATED) or (is_secondary and address.version == 6),
-        may_float=prefix == address.max_prefixlen or (is_secondary and address.version == 4),
+        may_float=is_floating or prefix == address.max_prefixlen or (is_secondary and address.version == 4),
     )
 
 

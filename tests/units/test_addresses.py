@@ -13,7 +13,7 @@ from polity_cli.system import interfaces
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import address_keeper
 from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_within
-from polity_cli.units.members.addresses import Address, NoCard, addresses_of
+from polity_cli.units.members.addresses import Address, Cards, NoCard, addresses_of
 from polity_cli.units.setup import address_conflicts
 from tests.samples.hosts import wait_for
 from tests.setup.test_own_address import obstacle
@@ -96,8 +96,34 @@ def another_subnet():
     keep(keeper)
     assert "src 203.0.113.10" in ip("route get 203.0.113.9")
     assert "2001:db8::/64" in ip("-6 route")
+    ip("route add default via 10.0.0.254")
+    ip("route add 198.51.100.0/24 via 203.0.113.9")
+    assert "src 203.0.113.10" in ip("route get 198.51.100.1")
+    assert "src 10.0.0.1 " in ip("route get 192.0.2.1")
+    ip("route del 198.51.100.0/24")
     keeper.remove()
     assert "203.0.113" not in ip("route") + ip("address")
+
+
+def a_subnet_that_others_join():
+    Path("/proc/sys/net/ipv4/conf/all/promote_secondaries").write_text("0")
+    Path("/proc/sys/net/ipv4/conf/eth0/promote_secondaries").write_text("0")
+    first, second = addresses_of(["203.0.113.10/29", "203.0.113.11/29"], ["eth0"])
+    card = socket.if_nametoindex("eth0")
+    interfaces.assign(interfaces.as_floating(first.with_prefix), card, 600)  # as 0.2.0 did
+    for address in (first, second):
+        Cards([address]).set(address, card, 600)
+    assert "/32" not in ip("-4 address")
+    first.remove()
+    assert second.present()
+
+    ip("address add 203.0.113.12/29 dev eth0")
+    ip("route add default via 203.0.113.9")
+    Cards([second]).set(second, card, 600)
+    assert "src 203.0.113.12" in ip("route get 192.0.2.1")
+    assert "src 203.0.113.12" in ip("route get 203.0.113.9")
+    second.remove()
+    assert "src 203.0.113.12" in ip("route get 192.0.2.1")
 
 
 def an_adoption():
@@ -129,7 +155,15 @@ def an_address_in_use():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "trial",
-    [a_restart_of_the_network, a_pulled_cable, a_late_thread, another_subnet, an_adoption, an_address_in_use],
+    [
+        a_restart_of_the_network,
+        a_pulled_cable,
+        a_late_thread,
+        another_subnet,
+        a_subnet_that_others_join,
+        an_adoption,
+        an_address_in_use,
+    ],
 )
 def test_on_a_real_kernel(trial):
     demand(obstacle())

@@ -137,7 +137,13 @@ class Cards:
 
     def set(self, address: Address, card: int, lifetime_s: int) -> None:
         """Put an address on this card alone, or renew it there. Raises OSError."""
-        wanted = interfaces.as_floating(address.with_prefix)
+        needs_route = self._needs_route(address, card)
+        wanted = address.with_prefix if needs_route else interfaces.as_floating(address.with_prefix)
+        present = [(entry.address, entry.card) for entry in self.entries_of(address) if entry.is_floating]
+        if needs_route and wanted.version == 4 and (wanted, card) not in present:
+            # Another role, or the machine itself, may get an address of this subnet later. The kernel
+            # announces the setting as a change of the card, so a renewal must not repeat it.
+            interfaces.promote_secondaries(card)
         outdated = []
         for entry in self.entries_of(address):
             # In IPv6 a card has an address only once, whatever its prefix.
@@ -145,8 +151,8 @@ class Cards:
                 outdated.append(entry)
             elif self._is_ahead_of_own(entry):
                 interfaces.unassign(entry)  # connections outlast that moment
-        if self._needs_route(address, card):
-            interfaces.assign_with_route(address.with_prefix, card, lifetime_s)
+        if needs_route:
+            interfaces.assign_with_route(wanted, card, lifetime_s)
         else:
             interfaces.assign(wanted, card, lifetime_s)
         for entry in outdated:
