@@ -86,3 +86,13 @@ def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch
     assert changed() == ["missing"], "polity was upgraded"
     command.clear()
     assert changed() == [], "the tie was removed"
+
+
+@pytest.mark.parametrize("device", ["/dev/md127", "/dev/md127p1"])
+def test_an_array_is_a_layer(device):
+    assert disks.layers_below(device) == [(disks.MD, "md127")]
+
+
+def test_a_pool_is_a_layer(monkeypatch):
+    monkeypatch.setattr(disks.systemd, "settings", lambda *_: [("What", "tank/db"), ("Type", "zfs")])
+    assert disks.pools_below("srv.mount") == [(disks.ZFS, "tank")]

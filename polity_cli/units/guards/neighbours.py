@@ -130,12 +130,14 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
         states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
     )
     for unit in definition.mounts:
-        for layer in disks.layers_below(Mount.of(unit).device):
+        for layer in disks.pools_below(unit) + disks.layers_below(Mount.of(unit).device):
             if not re.search(layer.kind.programs, stop_commands):
+                sample = layer.kind.sample
+                member = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
                 yield Advice(
                     f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
                     "role moves",
-                    f"if the nodes share it, name {layer.kind.sample}@{layer.name} before the mount. See "
+                    f"if the nodes share it, name {member} before the mount. See "
                     '"LVM and LUKS" in docs/services.md',
                 )
 

@@ -20,19 +20,21 @@ _PROBE_S = 5.0
 
 
 class LayerKind(NamedTuple):
-    """`programs` is a pattern for the commands that close such a layer, as the unit `sample` does."""
+    """`programs` is a pattern for the commands that close such a layer, as the unit `sample` does, if any."""
 
     title: str
     programs: str
-    sample: str
+    sample: str = ""
 
 
 LVM = LayerKind("LVM volume group", "vgchange|lvchange", "volume-group")
 LUKS = LayerKind("LUKS volume", "cryptsetup|cryptdisks_stop", "luks-volume")
+MD = LayerKind("md array", "mdadm")
+ZFS = LayerKind("ZFS pool", "zpool")
 
 
 class Layer(NamedTuple):
-    """A volume group, or an encrypted volume."""
+    """A volume group, an encrypted volume, an array or a pool."""
 
     kind: LayerKind
     name: str
@@ -79,6 +81,14 @@ def _uuid_of(source: str) -> str:
     return ""
 
 
+def pools_below(unit: str) -> list[Layer]:
+    """Return the pool of a ZFS mount, which has no block device. Raises Unfit."""
+    settings = dict(systemd.settings(unit, "Mount"))
+    if settings.get("Type") != "zfs":
+        return []
+    return [Layer(ZFS, settings.get("What", "").partition("/")[0])]
+
+
 def layers_below(source: str) -> list[Layer]:
     """Return the layers of a device that are active on this node, from the top down."""
     if not source.startswith("/dev/"):
@@ -97,5 +107,7 @@ def _layers(device: str) -> Iterator[Layer]:
         yield Layer(LVM, group[0].replace("--", "-"))
     elif subsystem == "CRYPT":
         yield Layer(LUKS, name)
+    elif array := re.fullmatch(r"(md.+?)(p\d+)?", device):
+        yield Layer(MD, array[1])
     for lower in sorted(glob("*", root_dir=f"{folder}/slaves")):
         yield from _layers(lower)
