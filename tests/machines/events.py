@@ -78,7 +78,7 @@ def cut_busy_mount(trial: Trial) -> None:
 def softdog(trial: Trial) -> None:
     trial.standby.do("modprobe --remove i6300esb")
     trial.follow("Without a watchdog device", trial.standby)
-    trial.standby.do("rm /etc/modules-load.d/softdog.conf; sync")  # the next boot has the card again
+    trial.standby.do("systemctl disable watchdog-driver@softdog; sync")  # the next boot has the card again
     trial.settle()
     trial.transfer()
     trial.wait(lambda: trial.has_work(trial.standby), "the move to softdog")

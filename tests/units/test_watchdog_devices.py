@@ -7,7 +7,7 @@ import pytest
 from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
 from polity_cli.units import watchdog_owner
-from polity_cli.units.fences import watchdog, watchdog_devices
+from polity_cli.units.fences import softdog, watchdog, watchdog_devices
 from polity_cli.units.setup import fence_trial
 
 
@@ -74,3 +74,24 @@ def test_a_trial_that_resets_nothing_leaves_the_device_disarmed():
     )
     fence_trial.starve(device, Stop())
     assert calls == ["fed", "off"]
+
+
+@pytest.mark.parametrize(
+    ("logged", "configured", "is_refused"),
+    [
+        ([0, 1], "", True),
+        ([1, 0], "options softdog soft_noboot=1", False),
+        ([], "options softdog soft_margin=9 soft_noboot=1", True),
+        ([], "options other soft_noboot=1", False),
+    ],
+)
+def test_a_softdog_that_resets_nothing_is_refused(
+    machine, tmp_path, monkeypatch, logged, configured, is_refused
+):
+    lines = [f"6,1,2,-;softdog: initialized. soft_noboot={value} soft_margin=60 sec" for value in logged]
+    machine(".", kmsg="\n".join(lines))
+    machine("class/watchdog/watchdog0", identity="Software Watchdog", nowayout=0)
+    monkeypatch.setattr(softdog, "KERNEL_LOG", str(tmp_path / "kmsg"))
+    monkeypatch.setattr(softdog, "_module_options", lambda: configured)
+    (device,) = watchdog_devices.listed()
+    assert ("soft_noboot" in device.obstacle) == is_refused

@@ -26,8 +26,9 @@ from polity_cli.wire.ties import Effect, Flaw
 
 UNIT = "polity-watchdog.service"
 HINT = (
-    "load the driver of the machine's watchdog, or the module softdog, also in /etc/modules-load.d. A device "
-    "has one user, so RuntimeWatchdogSec= of systemd needs another device"
+    "load the driver of the machine's watchdog, or the module softdog, at each boot, as "
+    "docs/samples/watchdog-driver@.service does. A device has one user, so RuntimeWatchdogSec= of systemd "
+    "needs another device"
 )
 _OTHER_DEVICE = (
     "give the machine another device (QEMU: i6300esb), or load the module softdog. If a trial shows that "

@@ -10,6 +10,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.system.clock import boottime_s
+from polity_cli.units.fences import softdog
 
 SYS = "/sys"
 TIMEOUTS_S = range(2, 61)
@@ -63,7 +64,7 @@ def _described(folder: str) -> Candidate:
     if read(f"{folder}/nowayout") != "0":
         return found._replace(obstacle="it may be impossible to disarm (nowayout)")
     is_soft = found.identity == "Software Watchdog"
-    if is_soft and read(f"{SYS}/module/softdog/parameters/soft_noboot") not in ("", "0"):
+    if is_soft and softdog.has_noboot(folder):
         return found._replace(obstacle="it resets nothing (soft_noboot)")
     if found.identity == "iTCO_wdt" and _is_virtual():
         return found._replace(doubt="in a virtual machine it often resets nothing")

@@ -10,7 +10,7 @@ from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
-from polity_cli.system import logind, files, processes, systemd, systemd_signals, threads
+from polity_cli.system import files, logind, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.address_keeper import AddressKeeper
