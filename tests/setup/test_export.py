@@ -109,6 +109,7 @@ def job_lines(draw, number):
         words += draw(options({"--retry-delay": SECONDS}))
     words += draw(st.sampled_from([[], ["--private-output"]]))
     words += draw(st.sampled_from([[], ["--cron-environment"], ["--no-cron-environment"]]))
+    words += draw(st.sampled_from([[], ["--cron-umask"], ["--no-cron-umask"]]))
     words += [f"--env={name}={draw(TEXT)}" for name in draw(st.lists(st.sampled_from("AB_"), max_size=3))]
     words += draw(st.sampled_from([[], ["--env=SHELL=/bin/bash"]]))
     words += draw(st.sampled_from([[], ["--chdir=/usr/../usr/"]]))
