@@ -107,3 +107,27 @@ def test_sessions_are_watched_and_ended_with_their_services(host):
     assert not workers(host, "pam") | workers(host, "script")
     assert workers(host, "person")
     assert workers(host, "other")
+
+
+@pytest.mark.release
+def test_the_last_resort_ends_a_marked_session_but_no_stop_command(host):
+    stop = "touch /tmp/stopping; until test -e /tmp/go; do sleep 0.2; done; touch /tmp/stopped"
+    marked = UNITS["pam"].replace("worker pam", "worker marked")
+    slow = f"{DAEMON}ExecStart=su - app -c 'worker slow'\nExecStop=su - app -c '{stop}'"
+    host.install("/etc/systemd/system/marked.service", f"[Service]\n{marked}\n")
+    host.install("/etc/systemd/system/slow.service", f"[Service]\n{slow}\n")
+    host.do("polity service add marked slow --lease 30")
+    await_workers(host, "marked", "slow")
+    kill_supervisor(host, "slow")
+    wait_for(lambda: not workers(host, "marked") | workers(host, "slow"), 30, "the workers to end")
+    host.do("test -e /tmp/stopping; touch /tmp/go")
+    wait_for(lambda: host.run("test -e /tmp/stopped").returncode == 0, 30, "the stop command")
+
+
+@pytest.mark.release
+def test_a_daemon_that_has_lost_the_mark_shows_in_the_status_and_is_no_crash(host):
+    settings = f"{DAEMON}ExecStart=env -i su - app -c 'worker bare'"
+    host.install("/etc/systemd/system/bare.service", f"[Service]\n{settings}\n")
+    host.do("polity service add bare; systemctl daemon-reload")
+    wait_for(lambda: "bare is not guarded" in host.run("polity status").stdout, 60, "the error")
+    assert "no process left" not in host.do("polity log bare")
