@@ -25,6 +25,7 @@ from polity_cli.units.tie import Tie, unit_named
 from polity_cli.wire.ties import Effect, Flaw
 
 _PROPERTIES = (
+    *("WorkingDirectory", "Job", "InactiveExitTimestampMonotonic"),
     *("LoadState", "ActiveState", "UnitFileState", "Transient", "Type", "RemainAfterExit", "ExecStart"),
     *("RefuseManualStart", "RefuseManualStop", "DropInPaths", "TriggeredBy", "BoundBy", "ConsistsOf"),
     *("Before", "SubState", "ControlGroup", "OnFailure", "User", "Environment", "ExecStop", "ExecStopPost"),
@@ -73,8 +74,10 @@ def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> It
     yield from flaws_of_members(definition, states)
     if definition.is_plain:  # `add` accepts such a container with a warning, so this is no error either
         for unit, state in states.items():
-            for flaw in kind_of(unit, state).revivals(state):
+            for flaw in kind_of(unit, state).revivals(definition, state):
                 yield flaw._replace(effect=Effect.DOUBTFUL)
+    for unit, state in states.items():
+        yield from kind_of(unit, state).blind_spots(definition, state)
     yield from _missing_files(definition, states)
     yield from _flaws_of_supervisor(tie, definition)
     yield from fence_of(tie, definition).flaws()
@@ -129,7 +132,7 @@ def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Ite
             continue
         yield from kind.flaws(states)
         if not definition.is_plain:
-            yield from kind.revivals(state)
+            yield from kind.revivals(definition, state)
         yield from _later_drop_ins(state)
         yield from _loose_parts(definition, unit, states)
         yield from _missing_requirements(definition, unit, state)

@@ -11,6 +11,7 @@ from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import disks
+from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.mounts import Mount, is_of_the_system
 from polity_cli.units.members.parts import parts_of
@@ -21,6 +22,7 @@ _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
 _REORDER = "first correct its After= and Before=, which fit no place in this line"
 _PROPERTIES = (
     *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
+    "FragmentPath",
     *_NEEDS,
     *_NEEDED_BY,
 )
@@ -52,7 +54,7 @@ def advice_on_what_stays(
     yield from _dependent_units(definition, moving, options)
     yield from _layers(definition, states)
     for unit, state in states.items():
-        for flaw in kind_of(unit, state).revivals(state):
+        for flaw in kind_of(unit, state).revivals(definition, state):
             yield Advice(flaw.text, flaw.hint)
 
 
@@ -90,6 +92,8 @@ def _dependent_units(
         started.update(_related(state, _NEEDS))
     only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
     for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
+        if DOCKER in definition.units and is_mount(name) and not state["FragmentPath"]:
+            continue  # Docker mounts the files of each container by itself
         if is_task(state) and name not in moving:
             yield Advice(
                 f"{name} needs {member}, but also runs on a standby", _hint_for_job(name, member, definition)

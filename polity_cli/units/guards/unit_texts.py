@@ -60,7 +60,8 @@ def _supervisor_order(tie: Tie, definition: Definition, members: Iterable[State]
     for state in members:
         needed += kind_of(state["Id"], state).needed_by_supervisor(state)
     for unit in dict.fromkeys(needed):
-        text += f"Wants={unit}\nAfter={unit}\n"
+        if unit not in definition.units:
+            text += f"Wants={unit}\nAfter={unit}\n"
     return text
 
 

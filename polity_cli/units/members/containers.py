@@ -19,13 +19,14 @@ _START = re.compile(
     rf"(?P<engine>(?:/\S*/)?(?:docker|podman)) (?:container )?(?:{_RUN_NEW}|{_START_EXISTING})"
 )
 _ENGINE = re.compile(r"\b(docker|podman)\b")
-_OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
+STARTS_CONTAINER = re.compile(r"\b(docker|podman)(-compose)? ([^;&|]*? )??(run|start|up)(?![\w.-])")
+OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
 _DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
 """Options with at most one value each, and then -d. A later -d belongs to the container's command."""
 _ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
-_REVIVING = "always|unless-stopped|on-failure"
-_DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
+REVIVING = "always|unless-stopped|on-failure"
+DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
 _ENDING = ("stopping", "removing")
 """Podman stays in these states for good if systemd ends the process that cleans up after a container."""
 
@@ -47,7 +48,7 @@ class Container(NamedTuple):
         if found is None or _START.search(lines[0], found.end()):
             return None
         is_rootless = found["engine"].endswith("podman") and state["User"] not in ("", "root")
-        is_elsewhere = _OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
+        is_elsewhere = OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
         if is_rootless or is_elsewhere:
             return None
         return Container(found["engine"], found["new"] or found["existing"])
@@ -62,7 +63,7 @@ class Container(NamedTuple):
         status = self._inspect("State.Status")
         if status in _ENDING and self._has_no_process():
             return ""
-        return "" if status is None or status in _DOWN else f"the container {self.name} is {status}"
+        return "" if status is None or status in DOWN else f"the container {self.name} is {status}"
 
     def pid(self) -> int:
         """Return the container's first process, or 0 if the engine names none."""
@@ -81,10 +82,10 @@ class Container(NamedTuple):
     def revival(self, state: State) -> tuple[str, str] | None:
         """Return the problem and a hint, if the engine would start the container by itself."""
         problem = f"the container {self.name} has a restart policy, so its engine may start it on a standby"
-        if re.search(f"--restart[= ]({_REVIVING})", state["ExecStart"]):
+        if re.search(f"--restart[= ]({REVIVING})", state["ExecStart"]):
             return problem, f"remove --restart from {state['Id']}"
         with suppress(Unfit):
-            if re.fullmatch(_REVIVING, self._inspect("HostConfig.RestartPolicy.Name") or ""):
+            if re.fullmatch(REVIVING, self._inspect("HostConfig.RestartPolicy.Name") or ""):
                 update = shlex.join([self.engine, "update", "--restart=no", self.name])
                 return problem, f"run `{update}`, or create the container again without --restart"
         return None
@@ -124,7 +125,7 @@ class ContainerWatch:
         if container is None or container in self._tasks or not has_left_it:
             return Sighting.NONE
         pid, started = self._processes.get(container, (0, ""))
-        if started and _start_time(pid) == started:
+        if started and start_time(pid) == started:
             return Sighting.RUNS
         try:
             if not container.presence():
@@ -132,11 +133,11 @@ class ContainerWatch:
         except Unfit:
             return Sighting.UNKNOWN
         pid = container.pid()
-        self._processes[container] = (pid, _start_time(pid))
+        self._processes[container] = (pid, start_time(pid))
         return Sighting.RUNS
 
     def _judge_absence(self, container: Container, state: State) -> Sighting:
-        if not _is_unchanged(state):
+        if not is_unchanged(state):
             return Sighting.UNKNOWN
         was_seen_running = container in self._processes
         if was_seen_running or _detaches(state):
@@ -155,13 +156,13 @@ def _detaches(state: State) -> bool:
     return False
 
 
-def _is_unchanged(state: State) -> bool:
+def is_unchanged(state: State) -> bool:
     """Return whether nobody has stopped or restarted the unit while the engine was asked. Raises Unfit."""
     (now,) = systemd.show([state["Id"]], ("ActiveState", "Job", "InvocationID"))
     return is_up(now) and now["InvocationID"] == state["InvocationID"]
 
 
-def _start_time(pid: int) -> str:
+def start_time(pid: int) -> str:
     """Return when a process has started, see proc(5); "" if it has ended."""
     with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", errors="replace") as file:
         fields = file.read().rpartition(")")[2].split()

@@ -26,6 +26,7 @@ from polity_cli.units.tie import Tie
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
 _PROPERTIES = (
+    "WorkingDirectory",
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.system import files, systemd
 from polity_cli.system.systemd import State
+from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.containers import Container, uses_engine
 from polity_cli.units.members.login_sessions import MARK_VARIABLE
 from polity_cli.units.members.states import has_main_ended_first, is_task, time_of, was_main_killed
@@ -41,7 +42,7 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
     """
     if state["Result"] == "success" or is_task(state):
         return None
-    container = Container.of(state)
+    container = Container.of(state) or ComposeCommand.of(state)
     keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
     if not keys:
         return None
@@ -54,7 +55,7 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
     return Debt(keys, must_succeed=not (is_dead or was_killed or is_sick))
 
 
-def _are_settled(commands: str, container: Container | None) -> bool:
+def _are_settled(commands: str, container: Container | ComposeCommand | None) -> bool:
     """Return whether none of these commands needs another try."""
     failed = [command for command in systemd.commands_in(commands) if not command.has_succeeded]
     if container is None:

@@ -85,6 +85,8 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
         raise refusal
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
+    for unit, state in states.items():
+        kind_of(unit, state).check_in_line(definition, state)
     if definition.addresses:
         _check_addresses(definition)
 

@@ -1,4 +1,4 @@
-"""The kinds of members that are units: `service.py`, `container.py` and `mount.py`.
+"""The kinds of members that are units: a service, a container, a stack, their engine, and a mount.
 
 To add one, write a file with a subclass of `Kind` (`interface.py`) or of the nearest kind, and let
 `registry.py` choose it. It gets the properties that `members.py` and `guards/inspection.py` ask for.

@@ -3,40 +3,73 @@
 from collections.abc import Iterator
 from functools import partial
 
+from polity_cli.errors import BadInput
+from polity_cli.system import systemd
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
+from polity_cli.units.members.containers import STARTS_CONTAINER, Container, ContainerWatch, Sighting
+from polity_cli.units.members.engines import DOCKER, Throttle
 from polity_cli.units.members.kinds.interface import Roster
-from polity_cli.units.members.kinds.service import ServiceKind
+from polity_cli.units.members.kinds.service import ServiceKind, sockets_of
 from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stacks import Stack
+from polity_cli.units.members.states import is_running
 from polity_cli.units.members.stop_steps import StopSteps
 from polity_cli.wire.ties import Effect, Flaw
 
+_KNOWN_COMMANDS = "`run --name NAME`, `start NAME` or `docker compose -p NAME up`"
+
 
 class ContainerKind(ServiceKind):
-    """If the unit's command does not tell which container it starts, only the rules of a service apply."""
+    """If the unit's command does not tell which container it starts, only the rules of a service apply.
+
+    An engine that is a member is not asked about a stop: its own stop proves that all containers are gone.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._watch = ContainerWatch()
+        self._throttle = Throttle()
+
+    def _workload(self, state: State) -> Container | Stack | None:
+        return Container.of(state)
+
+    def _is_engine_a_member(self, definition: Definition, state: State) -> bool:
+        return DOCKER in definition.units and DOCKER in self.needed_by_supervisor(state)
 
     # Admission and inspection
 
-    def revivals(self, state: State) -> Iterator[Flaw]:
+    def check_in_line(self, definition: Definition, state: State) -> None:
+        if not self._is_engine_a_member(definition, state):
+            return
+        hint = f"name the mounts first, then {DOCKER}, and then {self.name}"
+        if definition.units.index(self.name) < definition.units.index(DOCKER):
+            raise BadInput(f"{self.name} cannot start before {DOCKER}", hint=hint)
+        if DOCKER in definition.before_mounts:
+            raise BadInput(f"{DOCKER} could run containers without {definition.mounts[-1]}", hint=hint)
+
+    def revivals(self, definition: Definition, state: State) -> Iterator[Flaw]:
         container = Container.of(state)
-        if container and (revival := container.revival(state)):
+        if container is None or self._is_engine_a_member(definition, state):
+            return
+        if revival := container.revival(state):
             yield Flaw(Effect.UNGUARDED, *revival)
 
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+        if self._workload(state) is None and STARTS_CONTAINER.search(state["ExecStart"]):
+            hint = f"have {self.name} call {_KNOWN_COMMANDS} as root, without a variable in NAME"
+            yield Flaw(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)
+
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        if Container.of(state) is None:
+        if self._workload(state) is None:
             yield (
                 f"polity cannot check the container of {self.name}, and relies on its ExecStop=. It checks a "
-                "container that root starts by `run --name NAME` or `start NAME`"
+                f"container that root starts by {_KNOWN_COMMANDS}"
             )
         yield from super().caveats(definition, state)
 
     def _can_be_undone(self, state: State) -> bool:
-        return Container.of(state) is not None or super()._can_be_undone(state)
+        return self._workload(state) is not None or super()._can_be_undone(state)
 
     def may_outlive_processes(self, state: State) -> bool:
         return True
@@ -44,38 +77,60 @@ class ContainerKind(ServiceKind):
     # Files
 
     def needed_by_supervisor(self, state: State) -> list[str]:
-        container = Container.of(state)
-        return ["docker.service"] if container and container.engine.endswith("docker") else []
+        workload = self._workload(state)
+        return [DOCKER] if workload and workload.engine.endswith("docker") else []
 
     # At work
 
     def sight(self, members: Roster, state: State) -> Sight:
+        sight = super().sight(members, state)
+        if self._is_engine_down(members, state):
+            return sight
+        outside = self._sight_of_workload(state)
+        return sight if sight.lost and not outside.lost else outside
+
+    def _sight_of_workload(self, state: State) -> Sight:
         sighting = self._watch.sight(state)
         if sighting is Sighting.ENDED:
             return Sight(lost=f"the container of {self.name} has ended")
-        sight = super().sight(members, state)
-        if sighting is Sighting.UNKNOWN and not sight.lost:
+        if sighting is Sighting.UNKNOWN:
             return Sight(doubt=f"the engine does not tell whether the container of {self.name} runs")
-        return sight
+        return Sight()
+
+    def _is_engine_down(self, members: Roster, state: State) -> bool:
+        """Return whether a client would wait at the socket for a daemon that only polity can start."""
+        return self._is_engine_a_member(members.definition, state) and not is_running(members.states[DOCKER])
 
     def _end_outside_work(self, state: State) -> None:
-        container = Container.of(state)
-        if container and container.presence():
-            container.end(kills=False)
+        workload = self._workload(state)
+        if workload and workload.presence():
+            workload.end(kills=False)
 
     # The stop
 
     def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
         if left := super().presence(members, state, is_thorough=is_thorough):
             return left
-        container = Container.of(state)
-        return container.presence() if container else ""
+        workload = self._workload(state)
+        if workload is None or self._is_engine_a_member(members.definition, state):
+            return ""
+        return self._throttle.presence(workload.presence, is_thorough=is_thorough)
 
     def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
-        if container := Container.of(state):
+        workload = self._workload(state)
+        if self._is_engine_down(members, state):
+            _close_sockets(members.states[DOCKER], steps)
+        elif workload and not self._is_engine_a_member(members.definition, state):
             if steps.is_killed:
                 steps.killed.add(self.name)
-                steps.attempt(self.name, "engine kill", partial(container.end, kills=True))
+                steps.attempt(self.name, "engine kill", partial(workload.end, kills=True))
             elif is_down(state):
-                steps.attempt(self.name, "engine stop", partial(container.end, kills=False))
+                steps.attempt(self.name, "engine stop", partial(workload.end, kills=False))
         super()._force(members, state, steps)
+
+
+def _close_sockets(engine: State, steps: StopSteps) -> None:
+    """Let the stop commands fail at once that wait for a dead daemon."""
+    stop = partial(systemd.systemctl, "stop", "--no-block", "--job-mode=ignore-dependencies", "--")
+    for socket in sockets_of(engine):
+        steps.attempt(socket, "stop now", partial(stop, socket))

@@ -19,6 +19,7 @@ class Roster(Protocol):
     """What a kind may use of `Members`."""
 
     definition: Definition
+    states: dict[str, State]
 
     def presence(self, name: str, state: State) -> str: ...
 
@@ -48,6 +49,10 @@ class Kind(ABC):
     def check(self, state: State, state_dir: str) -> None:
         """Raise BadInput if `add` must refuse the unit. A standing tie is not asked this again."""
 
+    def check_in_line(self, definition: Definition, state: State) -> None:
+        """Like `check`, for what depends on the other members. It comes after the search for flaws."""
+        return
+
     def flaw_of_file(self, state: State) -> Flaw | None:
         """Return why systemd has no usable file for the unit. No other flaw is sought then."""
         word = shell_word(self.name)
@@ -65,7 +70,11 @@ class Kind(ABC):
     def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
         """Yield the flaws that polity's files cannot remove. `states` has all named units."""
 
-    def revivals(self, state: State) -> Iterator[Flaw]:
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+        """Yield the work that polity cannot check. The status shows it, and `add` gives its `caveats`."""
+        yield from ()
+
+    def revivals(self, definition: Definition, state: State) -> Iterator[Flaw]:
         """Yield what would start the work without systemd. A plain tie only gets a warning for that."""
         yield from ()
 

@@ -2,17 +2,23 @@
 
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import is_mount
+from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.containers import uses_engine
+from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
+from polity_cli.units.members.kinds.engine import EngineKind
 from polity_cli.units.members.kinds.interface import Kind
 from polity_cli.units.members.kinds.mount import MountKind
 from polity_cli.units.members.kinds.service import ServiceKind
+from polity_cli.units.members.kinds.stack import StackKind
 
 
 def kind_of(name: str, state: State) -> Kind:
     """Return the rules for a named unit or a follower."""
     if is_mount(name):
         return MountKind(name)
+    if name == DOCKER:
+        return EngineKind(name)
     if uses_engine(state):
-        return ContainerKind(name)
+        return StackKind(name) if ComposeCommand.of(state) else ContainerKind(name)
     return ServiceKind(name)

@@ -40,7 +40,7 @@ class ServiceKind(Kind):
                     hint=f"`systemctl status {shell_word(part['Id'])}` says why. Start it, or mask it if "
                     f"{self.name} does not need it",
                 )
-        if has_lost_its_daemon(state):
+        if self._has_lost_its_daemon(state):
             raise BadInput(
                 f"{self.name} is active without a process, which polity would take for a failure",
                 hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
@@ -122,9 +122,12 @@ RestartPreventExitStatus=
 
     def sight(self, members: Roster, state: State) -> Sight:
         login_sessions.claim(state)  # a new session changes no state of the unit
-        if self.name in members.definition.units and has_lost_its_daemon(state):
+        if self.name in members.definition.units and self._has_lost_its_daemon(state):
             return Sight(lost=f"{self.name} has no process left")
         return Sight()
+
+    def _has_lost_its_daemon(self, state: State) -> bool:
+        return has_lost_its_daemon(state)
 
     def end_remains(self, members: Roster, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands

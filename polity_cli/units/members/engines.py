@@ -1,0 +1,78 @@
+"""What the files of Docker and Podman tell about containers, without the cost of a client."""
+
+import os
+import re
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from glob import glob
+from math import inf
+from time import monotonic
+
+from polity_cli.units.members import cgroup
+
+DOCKER = "docker.service"
+_DOCKER_FOLDERS = ("/run/docker/runtime-runc/moby", "/run/containerd/io.containerd.runtime.v2.task/moby")
+"""runc and containerd have an entry here for each container that Docker has started, named by its ID."""
+_TRACES = (*_DOCKER_FOLDERS, "/run/crun", "/run/runc", "/run/docker.pid")
+"""One of these changes whenever a container or Docker's daemon starts or ends."""
+_CONTAINER_ID = re.compile("[0-9a-f]{64}")
+_LONGEST_VALID_S = 120.0
+"""For a runtime that keeps its files elsewhere, and an engine that hangs."""
+
+
+class Throttle:
+    """Says when the engine must be asked again: after each change of its traces, and then ever more rarely.
+
+    One question for each change would not do, because an engine's answers lag behind its runtime.
+    """
+
+    def __init__(self) -> None:
+        self._traces: dict[str, float] = {}
+        self._valid_until_s = -inf
+
+    def is_due(self) -> bool:
+        """Return whether to ask now. That stays so until `note_answer`."""
+        traces = _modification_times()
+        if traces != self._traces:
+            self._traces = traces
+            self.expire()
+        return monotonic() >= self._valid_until_s
+
+    def note_answer(self) -> None:
+        ages_s = [abs(time.time() - changed_s) for changed_s in self._traces.values()]
+        self._valid_until_s = monotonic() + min([*ages_s, _LONGEST_VALID_S])
+
+    def expire(self) -> None:
+        self._valid_until_s = -inf
+
+    def presence(self, ask: Callable[[], str], *, is_thorough: bool) -> str:
+        """Return what `ask` finds. Only an absence is remembered, and a thorough check never relies on it."""
+        if not self.is_due() and not is_thorough:
+            return ""
+        self.expire()
+        left = ask()
+        if not left:
+            self.note_answer()
+        return left
+
+
+def _modification_times() -> dict[str, float]:
+    times = {}
+    for path in _TRACES:
+        with suppress(OSError):
+            times[path] = os.stat(path).st_mtime
+    return times
+
+
+def docker_processes() -> set[int]:
+    """Return the processes of all containers of Docker, also if its daemon is down."""
+    ids = {name for folder in _DOCKER_FOLDERS for name in glob("*", root_dir=folder)}
+    root = cgroup.mount()
+    if not ids or root is None:
+        return set()
+    groups = []
+    for folder, _, _ in os.walk(root):
+        if ids.intersection(_CONTAINER_ID.findall(os.path.basename(folder))):
+            groups.append(folder.removeprefix(root))
+    return cgroup.processes_in(groups) - {0}  # 0 stands for a process that this PID namespace cannot see

@@ -1,0 +1,49 @@
+"""Docker's daemon as a member. It answers for all of its containers, which may outlive it."""
+
+import signal
+from collections.abc import Iterator
+from time import monotonic
+
+from polity_cli.system import processes
+from polity_cli.system.systemd import State, is_down
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import engines
+from polity_cli.units.members.kinds.interface import Roster
+from polity_cli.units.members.kinds.service import ServiceKind
+from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
+
+
+class EngineKind(ServiceKind):
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._throttle = engines.Throttle()
+
+    def caveats(self, definition: Definition, state: State) -> Iterator[str]:
+        yield f"with {self.name} as a member, a standby runs no container of Docker, not even for other units"
+        yield from super().caveats(definition, state)
+
+    def may_outlive_processes(self, state: State) -> bool:
+        return True
+
+    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+        if left := super().presence(members, state, is_thorough=is_thorough):
+            return left
+        return self._throttle.presence(self._left_containers, is_thorough=is_thorough)
+
+    def _left_containers(self) -> str:
+        left = engines.docker_processes()
+        return f"the containers of {self.name} have left {processes.describe(left)}" if left else ""
+
+    def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
+        """End the containers that a crash of the daemon, or its live-restore, has left."""
+        super()._force(members, state, steps)
+        if not (is_down(state) or steps.is_killed):
+            return
+        left = engines.docker_processes()
+        key = f"containers of {self.name}"
+        if key not in steps.termed_s:
+            steps.termed_s[key] = monotonic()
+            processes.signal_all(left, signal.SIGTERM)
+        if left and (steps.is_killed or monotonic() > steps.termed_s[key] + LONGEST_RETRY_S):
+            steps.killed.add(self.name)
+            processes.signal_all(left, signal.SIGKILL)

@@ -1,0 +1,102 @@
+"""A service that calls Docker Compose, as a member."""
+
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system.systemd import State
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.compose_command import ComposeCommand
+from polity_cli.units.members.containers import REVIVING
+from polity_cli.units.members.engines import DOCKER
+from polity_cli.units.members.kinds.container import ContainerKind
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stack_watch import StackWatch
+from polity_cli.units.members.stacks import Stack, StackContainer
+from polity_cli.units.members.states import is_up
+from polity_cli.wire.ties import Effect, Flaw
+
+
+class StackKind(ContainerKind):
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._stack_watch = StackWatch()
+        self._projects: set[str] = set()
+
+    def _workload(self, state: State) -> Stack:
+        command = ComposeCommand.of(state)
+        if command is None:
+            raise Unfit(f"{self.name} starts no stack any more")
+        return Stack(command, self._projects)
+
+    # Admission and inspection
+
+    def check_in_line(self, definition: Definition, state: State) -> None:
+        super().check_in_line(definition, state)
+        stack = self._workload(state)
+        if DOCKER not in definition.units and (services := stack.command.services_with_restart_policy(state)):
+            flaw = self._restart_policy(stack, services)
+            raise BadInput(flaw.text, hint=flaw.hint)
+        if is_up(state):
+            with suppress(Unfit):  # the supervisor reports a silent engine
+                self._check_running(stack, state)
+
+    def _check_running(self, stack: Stack, state: State) -> None:
+        if not stack.containers():
+            raise BadInput(f"polity finds no container of {self.name}", hint=self._naming_hint)
+        if lost := self._stack_watch.judge(stack, state).lost:
+            raise BadInput(
+                f"{lost}, which polity would take for a failure",
+                hint="start the container again, or take its service out of the stack",
+            )
+
+    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+        yield from super().flaws(states)
+        if DOCKER in states:
+            return
+        stack = self._workload(states[self.name])
+        with suppress(Unfit):  # the supervisor reports a silent engine
+            revived = [it for it in stack.containers() if re.fullmatch(REVIVING, it.restart_policy)]
+            if revived:
+                yield self._restart_policy(stack, {container.service for container in revived}, revived)
+        if len(stack.projects) > 1:
+            text = (
+                f"polity takes the projects {', '.join(sorted(stack.projects))} all for that of {self.name}"
+            )
+            yield Flaw(Effect.DOUBTFUL, text, self._naming_hint)
+
+    def _restart_policy(
+        self, stack: Stack, services: Iterable[str], containers: Iterable[StackContainer] = ()
+    ) -> Flaw:
+        text = f"the stack of {self.name} has a restart policy, so Docker may start it on a standby"
+        hint = (
+            f'set `restart: "no"` for {", ".join(sorted(services))} in the Compose file of '
+            f"{stack.command.project_folder}"
+        )
+        if names := [container.name for container in containers]:
+            hint += f", and run `{shlex.join([stack.engine, 'update', '--restart=no', *names])}`"
+        return Flaw(Effect.UNGUARDED, text, hint)
+
+    @property
+    def _naming_hint(self) -> str:
+        return f"give each call of Compose in {self.name} the present name of its project, as `-p NAME`"
+
+    def caveats(self, definition: Definition, state: State) -> Iterator[str]:
+        command = self._workload(state).command
+        if command.services and command.starts_dependencies:
+            yield (
+                f"a standby stops all containers in the project of {self.name}. With `up --no-deps` it stops "
+                "only those of the named services"
+            )
+        yield from super().caveats(definition, state)
+
+    def _has_lost_its_daemon(self, state: State) -> bool:
+        """`up -d` leaves no process in the unit, whatever its type."""
+        return False
+
+    # At work
+
+    def _sight_of_workload(self, state: State) -> Sight:
+        return self._stack_watch.sight(self._workload(state), state)

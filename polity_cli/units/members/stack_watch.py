@@ -1,0 +1,134 @@
+"""Tells the crash of a stack's container from the end of a job. systemd sees neither."""
+
+import time
+from collections.abc import Sequence
+from math import inf
+from time import monotonic
+
+from polity_cli.errors import Unfit
+from polity_cli.system.systemd import State
+from polity_cli.units.members.containers import is_unchanged, start_time
+from polity_cli.units.members.engines import Throttle
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stacks import LABEL, Stack, StackContainer
+from polity_cli.units.members.states import is_up, time_of
+
+JOB_LABEL = "polity.job"
+_REPLACEMENT_S = 5.0
+"""How long a container may be down, as when a person's `compose up` replaces it."""
+
+
+class StackWatch:
+    """Asks the engine only when a container of this machine has started or ended."""
+
+    def __init__(self) -> None:
+        self._throttle = Throttle()
+        self._forget()
+
+    def _forget(self) -> None:
+        self._invocation = ""
+        self._latest = Sight()
+        self._lost_since_s = inf
+        self._expected: set[str] = set()
+        """The services that were seen to run, and not to finish."""
+        self._finished: set[tuple[str, float]] = set()
+        """The name and the start of each container that has done its job."""
+        self._processes: dict[int, str] = {}
+        """The start time of each container's first process."""
+        self._throttle.expire()
+
+    def sight(self, stack: Stack, state: State) -> Sight:
+        """Return what has become of the unit's containers. Raises Unfit."""
+        if not is_up(state):  # also during a reload, which may change the set of services
+            self._forget()
+            return Sight()
+        if state["InvocationID"] != self._invocation:
+            self._forget()
+            self._invocation = state["InvocationID"]
+        if self._throttle.is_due() or not self._are_all_alive():
+            self._latest = self._ask(stack, state)
+        if not self._latest.lost:
+            self._lost_since_s = inf
+            return self._latest
+        self._lost_since_s = min(self._lost_since_s, monotonic())
+        if monotonic() >= self._lost_since_s + _REPLACEMENT_S and is_unchanged(state):
+            return self._latest
+        return Sight(doubt=self._latest.lost)
+
+    def _are_all_alive(self) -> bool:
+        return all(started and start_time(pid) == started for pid, started in self._processes.items())
+
+    def _ask(self, stack: Stack, state: State) -> Sight:
+        self._throttle.expire()
+        try:
+            sight = self.judge(stack, state)
+        except Unfit as error:
+            is_still_well = self._latest == Sight() and self._processes and self._are_all_alive()
+            return Sight() if is_still_well else Sight(doubt=str(error))
+        if not sight.lost:
+            self._throttle.note_answer()
+        return sight
+
+    def judge(self, stack: Stack, state: State) -> Sight:
+        """Return what the engine says now of a unit that is up. Raises Unfit."""
+        unit = state["Id"]
+        containers = stack.containers()
+        running = [container for container in containers if container.status == "running"]
+        self._processes = {container.pid: start_time(container.pid) for container in running}
+        self._expected.update(container.service for container in running)
+        if removed := self._expected - {container.service for container in containers}:
+            return Sight(lost=f"the container for {min(removed)} of {unit} was removed")
+        if not containers:
+            return Sight(doubt=f"polity finds no container of {unit}")
+        doubt = ""
+        for container in containers:
+            if container in running or not self._is_of_this_start(container, state):
+                continue
+            subject = f"the container {container.name} of {unit}"
+            if container.status in ("created", "paused"):
+                doubt = f"{subject} is {container.status}, and does not run"
+            elif self._has_finished(stack, container, containers):
+                self._expected.discard(container.service)
+            else:
+                return Sight(lost=f"{subject} has ended with status {container.exit_code}")
+        if running or doubt or _has_waited_for_all(stack, state):
+            return Sight(doubt=doubt)
+        idle = f"no container of {unit} runs"
+        return Sight(lost=idle) if state["SubState"] == "exited" else Sight(doubt=idle)
+
+    def _is_of_this_start(self, container: StackContainer, state: State) -> bool:
+        """Return False for what earlier starts have left, such as a service that the file has no more."""
+        if container.service in self._expected or not container.is_down:
+            return True
+        if container.status == "created":  # Compose has yet to start it, or has failed to
+            return container.labels.get(JOB_LABEL, "").lower() != "true"
+        unit_age_s = monotonic() - time_of(state, "InactiveExit")
+        return 0 <= time.time() - container.started_s <= unit_age_s
+
+    def _has_finished(
+        self, stack: Stack, container: StackContainer, others: Sequence[StackContainer]
+    ) -> bool:
+        if container.exit_code or _is_server(container, others):
+            return False
+        run = (container.name, container.started_s)
+        if run not in self._finished and stack.was_stopped(container):  # many servers exit with 0 on TERM
+            return False
+        self._finished.add(run)
+        return True
+
+
+def _has_waited_for_all(stack: Stack, state: State) -> bool:
+    """Return whether the unit has run a stack of jobs to its end."""
+    return state["SubState"] == "exited" and not stack.command.detaches
+
+
+def _is_server(container: StackContainer, others: Sequence[StackContainer]) -> bool:
+    """Return whether the Compose file shows that a container is meant to last."""
+    if JOB_LABEL in container.labels:
+        return container.labels[JOB_LABEL].lower() != "true"
+    dependencies = "".join(f",{other.labels.get(f'{LABEL}depends_on', '')}" for other in others)
+    if f",{container.service}:service_completed_successfully" in dependencies:
+        return False
+    if f",{container.service}:service_healthy" in dependencies:
+        return True
+    return container.publishes_ports or container.restart_policy in ("always", "unless-stopped")

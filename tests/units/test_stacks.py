@@ -1,0 +1,250 @@
+"""Stacks of Compose and their engine as members. tests/samples/test_docker.py has a real Docker."""
+
+import json
+import os
+from collections import defaultdict
+from datetime import UTC, datetime
+from time import monotonic
+
+import pytest
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system import systemd
+from polity_cli.units.definition import Definition
+from polity_cli.units.guards import unit_texts
+from polity_cli.units.members import cgroup, engines, stack_watch
+from polity_cli.units.members.compose_command import ComposeCommand
+from polity_cli.units.members.engines import DOCKER
+from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.members.members import UNCHECKED, Members
+from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.stacks import LABEL
+from polity_cli.units.members.stop_commands import debt_of
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Effect
+
+SHOP = "shop.service"
+ALONE = Definition("shop", (SHOP,))
+WITH_ENGINE = Definition("shop", (DOCKER, SHOP))
+
+
+def command(line, status=0):
+    return f"{{ path=x ; argv[]={line} ; ignore_errors=no ; pid=0 ; code=exited ; status={status} }}"
+
+
+def unit(line="docker compose up -d", **more):
+    state = defaultdict(str, Id=SHOP, ExecStart=command(line), WorkingDirectory="/srv/shop")
+    state.update(ActiveState="active", SubState="exited", Type="oneshot", RemainAfterExit="yes")
+    return state | more
+
+
+STOPPED = unit(ActiveState="inactive", SubState="dead")
+
+
+class Docker:
+    """Answers like the client, and leaves traces like the runtime."""
+
+    def __init__(self, traces):
+        self.containers = {}
+        self.signalled = ""
+        self.config = ""
+        self.is_down = False
+        self.calls = 0
+        self._traces = traces
+        self._changes = 0
+
+    def put(self, name, status="running", code=0, *, policy="no", ports=None, labels=None, year=None):
+        own = {"project": "shop", "project.working_dir": "/srv/shop", "project.config_files": "compose.yaml"}
+        own["service"] = name
+        started = datetime(year, 1, 1, tzinfo=UTC) if year else datetime.now(UTC)
+        self.containers[name] = {
+            "Name": f"/{name}",
+            "State": {"Status": status, "ExitCode": code, "Pid": os.getpid(), "StartedAt": str(started)},
+            "Config": {"Labels": {LABEL + key: value for key, value in own.items()} | (labels or {})},
+            "HostConfig": {"RestartPolicy": {"Name": policy}, "PortBindings": ports},
+        }
+        self.leave_trace()
+
+    def leave_trace(self):
+        self._changes += 1
+        os.utime(self._traces, (0, self._changes))
+
+    def run(self, *words):
+        self.calls += 1
+        if self.is_down:
+            raise Unfit("cannot connect")
+        if words[1] == "ps":
+            labels = {name: list(it["Config"]["Labels"].values()) for name, it in self.containers.items()}
+            return "\n".join("\t".join([name, *values[:4]]) for name, values in labels.items())
+        if words[1] == "container":
+            return json.dumps([self.containers[name] for name in words[3:]])
+        return self.signalled if words[1] == "events" else self.config
+
+
+@pytest.fixture(autouse=True)
+def docker(monkeypatch, tmp_path):
+    engine = Docker(tmp_path)
+    engine.leave_trace()
+    monkeypatch.setattr(systemd, "run", engine.run)
+    monkeypatch.setattr(systemd, "show", lambda *_: [unit()])
+    monkeypatch.setattr(engines, "_TRACES", (str(tmp_path),))
+    monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 0)
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    return engine
+
+
+@pytest.fixture
+def members():
+    return Members(Tie.of("shop"), ALONE)
+
+
+@pytest.mark.parametrize(
+    ("state", "found"),
+    [
+        (unit("/usr/bin/docker-compose up"), ("/usr/bin/docker", "", "/srv/shop")),
+        (unit("docker compose -f /opt/a/x.yml -f /b.yml up -d"), ("docker", "", "/opt/a")),
+        (unit("docker compose --project-directory=.. --ansi never start"), ("docker", "", "/srv")),
+        (unit("docker compose -p My.Shop -f $FILE up"), ("docker", "myshop", "/srv/shop")),
+        (unit("sh -c cd /opt/a && docker compose pull && docker compose up"), ("docker", "", "/opt/a")),
+        (unit(Environment="COMPOSE_PROJECT_NAME=a", WorkingDirectory="!/opt"), ("docker", "a", "/opt")),
+        (unit("docker compose logs -f", ExecStartPre=unit()["ExecStart"]), ("docker", "", "/srv/shop")),
+    ],
+)
+def test_the_unit_tells_which_stack_it_starts(state, found):
+    read = ComposeCommand.of(state)
+    assert (read.engine, read.project, read.project_folder) == found
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "docker compose -f ${FILE} up",
+        "docker --context far compose up",
+        "sudo -u app docker compose up",
+        "sh -c docker compose -p a up -d; docker compose -p b up -d",
+        "docker compose run web",
+        "podman-compose up",
+    ],
+)
+def test_a_stack_that_cannot_be_found_is_named_by_add_and_by_the_status(line):
+    kind = kind_of(SHOP, unit(line))
+    (flaw,) = kind.blind_spots(ALONE, unit(line))
+    assert next(kind.caveats(ALONE, unit(line))).startswith(flaw.text)
+
+
+def test_the_containers_of_others_are_no_strays(docker, members):
+    docker.put("blog", labels={f"{LABEL}project": "blog", f"{LABEL}project.working_dir": "/srv/blog"})
+    docker.put("exporter", labels={f"{LABEL}project.config_files": "monitoring.yaml"})
+    assert not members.presence(SHOP, STOPPED)
+    docker.put("db")
+    assert members.presence(SHOP, STOPPED) == "the container db is running"
+    assert not members.presence(SHOP, STOPPED | {"ExecStart": command("docker compose up --no-deps web")})
+
+
+@pytest.mark.parametrize(
+    ("ending", "is_crash"),
+    [
+        ({}, False),
+        ({"code": 137}, True),
+        ({"ports": {"80/tcp": []}}, True),
+        ({"policy": "always"}, True),
+        ({"labels": {"polity.job": "false"}}, True),
+        ({"labels": {"polity.job": "true"}, "ports": {"80/tcp": []}}, False),
+        ({"code": 1, "year": 2001}, False),
+    ],
+)
+def test_a_job_may_end_and_a_server_may_not(docker, members, ending, is_crash):
+    docker.put("web")
+    docker.put("other", "exited", **ending)
+    assert bool(members.sight(SHOP, unit()).lost) is is_crash
+
+
+def test_a_clean_exit_is_a_crash_after_a_signal_or_of_the_last_container(docker, members):
+    docker.put("web", "exited")
+    assert members.sight(SHOP, unit()).lost == "no container of shop.service runs"
+    docker.put("web")
+    docker.put("worker", "exited")
+    docker.signalled = "worker"
+    assert "worker of shop.service has ended" in members.sight(SHOP, unit()).lost
+
+
+def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatch):
+    monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 600)
+    docker.put("web")
+    assert members.sight(SHOP, unit(Type="simple")) == Sight()
+    docker.containers.clear()
+    docker.leave_trace()
+    assert members.sight(SHOP, unit()).doubt
+    monkeypatch.setattr(stack_watch, "monotonic", lambda: monotonic() + 601)
+    assert "was removed" in members.sight(SHOP, unit()).lost
+
+
+def test_a_stack_is_not_up_before_its_containers_are(docker, members):
+    assert "no container" in members.sight(SHOP, unit()).doubt
+    docker.put("migrate")
+    docker.put("web", "created", year=1)
+    assert "is created" in members.sight(SHOP, unit()).doubt
+
+
+def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
+    docker.put("web", policy="unless-stopped")
+    kind = kind_of(SHOP, unit())
+    (flaw,) = kind.flaws({SHOP: unit()})
+    assert flaw.effect == Effect.UNGUARDED
+    assert flaw.hint.endswith("`docker update --restart=no web`")
+    assert not list(kind.flaws({DOCKER: STOPPED, SHOP: unit()}))
+
+
+def test_add_finds_a_restart_policy_before_any_container_has_it(docker):
+    docker.config = "services:\n  db:\n    restart: 'no'\n  web:\n    image: a\n    restart: always\n"
+    kind_of(SHOP, STOPPED).check_in_line(WITH_ENGINE, STOPPED)
+    with pytest.raises(BadInput) as caught:
+        kind_of(SHOP, STOPPED).check_in_line(ALONE, STOPPED)
+    assert " for web in " in caught.value.hint
+
+
+@pytest.mark.parametrize(("stop", "counts"), [("down -t 5", False), ("-p blog down", True)])
+def test_the_engine_settles_only_the_stop_of_this_stack(stop, counts):
+    assert bool(debt_of(unit(ExecStop=command(f"docker compose {stop}", 1)))) is counts
+
+
+def test_a_standby_asks_the_engine_only_after_a_change(docker, members):
+    for _ in range(3):
+        assert not members.presence(SHOP, STOPPED, is_thorough=False)
+    assert docker.calls == 1
+    docker.put("web")
+    for _ in range(2):
+        assert members.presence(SHOP, STOPPED, is_thorough=False)
+
+
+def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
+    assert not members.presence(SHOP, STOPPED)
+    docker.is_down = True
+    assert members.presence(SHOP, STOPPED).startswith(UNCHECKED)
+
+
+@pytest.mark.parametrize("line", ["docker compose up", "docker run --name web image"])
+def test_an_engine_that_is_a_member_answers_by_its_processes(docker, monkeypatch, tmp_path, line):
+    docker.is_down = True
+    members = Members(Tie.of("shop"), WITH_ENGINE)
+    assert not members.presence(SHOP, STOPPED | {"ExecStart": command(line)})
+    container = "a" * 64
+    (tmp_path / container).touch()
+    group = tmp_path / "system.slice" / f"docker-{container}.scope"
+    group.mkdir(parents=True)
+    monkeypatch.setattr(engines, "_DOCKER_FOLDERS", (str(tmp_path),))
+    monkeypatch.setattr(cgroup, "mount", lambda: str(tmp_path))
+    assert not members.presence(DOCKER, STOPPED)
+    (group / "cgroup.procs").write_text(f"{os.getpid()}\n")
+    assert "have left" in members.presence(DOCKER, STOPPED)
+
+
+def test_a_supervisor_does_not_wait_for_its_own_member():
+    assert f"After={DOCKER}" in unit_texts._supervisor_order(Tie.of("shop"), ALONE, [unit()])
+    assert f"After={DOCKER}" not in unit_texts._supervisor_order(Tie.of("shop"), WITH_ENGINE, [unit()])
+
+
+@pytest.mark.parametrize("units", [(SHOP, DOCKER), (DOCKER, "srv.mount", SHOP)])
+def test_the_engine_comes_between_the_mounts_and_the_stack(units):
+    with pytest.raises(BadInput):
+        kind_of(SHOP, STOPPED).check_in_line(Definition("shop", units), STOPPED)
