@@ -76,6 +76,17 @@ def test_a_part_belongs_to_one_role(node):
     assert "mountd.service moves with the role nfs already" in add(node, "mountd")[1]
 
 
+def test_the_path_unit_of_a_service_is_guarded(node):
+    node.properties["cups.service"] = {"ConsistsOf": "cups.path", "TriggeredBy": "cups.path"}
+    node.properties["basic.target"] = {"After": "cups.path"}
+    assert f"{node.folder}/cups.path.d/zz-polity.conf" in node.add("service", "add", "cups")
+
+
+def test_a_part_that_replaces_its_service_is_guarded(node):
+    node.properties["postfix.service"] = dict.fromkeys(("ConsistsOf", "Conflicts"), "postfix@-.service")
+    assert f"{node.folder}/postfix@-.service.d/zz-polity.conf" in node.add("service", "add", "postfix")
+
+
 def test_a_unit_that_only_groups_others_is_refused(node):
     node.properties = {**NFS, "nfs.service": {**NFS["nfs.service"], "ExecStop": ""}}
     assert "name mountd.service in place of nfs.service" in add(node, "nfs")[1]

@@ -30,7 +30,7 @@ _PROPERTIES = (
     *("RefuseManualStart", "RefuseManualStop", "DropInPaths", "TriggeredBy", "BoundBy", "ConsistsOf"),
     *("Before", "SubState", "ControlGroup", "OnFailure", "User", "Environment", "ExecStop", "ExecStopPost"),
     *("Where", "FragmentPath", "SourcePath", "Requires", "Wants", "TimeoutStopUSec", "TimeoutUSec"),
-    *("BindsTo", "RestartMaxDelayUSec", "RootDirectory", "RootImage", "ExecStartPre"),
+    *("BindsTo", "RestartMaxDelayUSec", "RootDirectory", "RootImage", "ExecStartPre", "Conflicts"),
     *login_sessions.PROPERTIES,
 )
 _RESETS_CONDITIONS = re.compile(r"^\s*Condition\w+\s*=\s*$", re.MULTILINE)

@@ -73,7 +73,7 @@ class Ordering:
         needed = {*needs, *self._started_before(needs, units)}
         for unit in definition.services:
             for name in (unit, *parts_of(self._states[unit])):
-                if name in needed:
+                if name in needed and name.endswith(".service"):  # each path unit comes before basic.target
                     yield BadInput(
                         f"polity itself starts only after {name}",
                         hint="name a unit that polity does not need",

@@ -8,7 +8,7 @@ from polity_cli.system.systemd import State
 from polity_cli.units.members.kinds.interface import related
 
 PROPERTIES = (
-    *("BoundBy", "ConsistsOf", "Wants", "Requires", "BindsTo", "Before", "TriggeredBy"),
+    *("BoundBy", "ConsistsOf", "Wants", "Requires", "BindsTo", "Before", "TriggeredBy", "Conflicts"),
     *("Type", "ExecStop", "ExecStopPost"),
 )
 STARTS = ("Wants", "Requires", "BindsTo")
@@ -20,7 +20,8 @@ def parts_of(state: State) -> list[str]:
         return []
     started = [name for name in related(state, *STARTS) if name.endswith(".service")]
     triggers = [name for name in related(state, "TriggeredBy") if name.endswith((".path", ".timer"))]
-    return [name for name in loosely_bound(state) if name in started or name in triggers]
+    alternatives = related(state, "Conflicts")  # as Debian 13's postfix@-, which would run the same server
+    return [name for name in loosely_bound(state) if name in (*started, *triggers, *alternatives)]
 
 
 def loosely_bound(state: State) -> list[str]:
