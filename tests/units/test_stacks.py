@@ -12,7 +12,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
-from polity_cli.units.members import cgroup, engines, stack_watch
+from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
@@ -130,6 +130,13 @@ def test_a_stack_that_cannot_be_found_is_named_by_add_and_by_the_status(line):
     kind = kind_of(SHOP, unit(line))
     (flaw,) = kind.blind_spots(ALONE, unit(line))
     assert next(kind.caveats(ALONE, unit(line))).startswith(flaw.text)
+
+
+@pytest.mark.parametrize("line", ["docker compose up", "docker start web"])
+def test_the_name_of_a_unit_does_not_hide_its_containers(line):
+    mark = login_sessions.mark_setting("git-ssh.service", unit())
+    state = unit(line, Environment=mark.removeprefix("Environment="))
+    assert not list(kind_of(SHOP, state).blind_spots(ALONE, state))
 
 
 def test_the_containers_of_others_are_no_strays(docker, members):

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
-from polity_cli.units.members.containers import OTHER_ENGINE, REVIVING, STARTS_CONTAINER, uses_engine
+from polity_cli.units.members.containers import REVIVING, STARTS_CONTAINER, uses_engine, uses_other_engine
 
 _VALUED = "-f|--file|-p|--project-name|--project-directory|--env-file|--profile"
 _COSMETIC = r"--(?:ansi|progress|parallel|log-level)[= ]\S+|--compatibility|--verbose|--no-ansi"
@@ -91,7 +91,7 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     before = line[: found.start()]
     if STARTS_CONTAINER.search(f"{before};{line[found.end() :]}"):
         return None
-    if OTHER_ENGINE.search(f"{state['Environment']} {before}"):
+    if uses_other_engine(state, before):
         return None
     working_folder = _working_folder(state, before)
     variables = _environment(state) | dict(re.findall(r"\b(COMPOSE_\w+)=([^\s;]+)", before))

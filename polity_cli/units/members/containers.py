@@ -10,6 +10,7 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
+from polity_cli.units.members.login_sessions import MARK_VARIABLE
 from polity_cli.units.members.states import is_up
 
 _NAME = r"\w[\w.-]*(?= |$)"
@@ -20,7 +21,7 @@ _START = re.compile(
 )
 _ENGINE = re.compile(r"\b(docker|podman)\b")
 STARTS_CONTAINER = re.compile(r"\b(docker|podman)(-compose)? ([^;&|]*? )??(run|start|up)(?![\w.-])")
-OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
+_OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
 _DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
 """Options with at most one value each, and then -d. A later -d belongs to the container's command."""
@@ -33,6 +34,12 @@ _ENDING = ("stopping", "removing")
 
 def uses_engine(state: State) -> bool:
     return bool(_ENGINE.search(state["ExecStart"]))
+
+
+def uses_other_engine(state: State, earlier_words: str) -> bool:
+    """Return whether a client after these words may talk to the engine of another user or machine."""
+    variables = re.sub(rf"{MARK_VARIABLE}=\S+", "", state["Environment"])  # the mark has the unit's name
+    return bool(_OTHER_ENGINE.search(f"{variables} {earlier_words}"))
 
 
 class Container(NamedTuple):
@@ -48,7 +55,7 @@ class Container(NamedTuple):
         if found is None or _START.search(lines[0], found.end()):
             return None
         is_rootless = found["engine"].endswith("podman") and state["User"] not in ("", "root")
-        is_elsewhere = OTHER_ENGINE.search(f"{state['Environment']} {lines[0][: found.start()]}")
+        is_elsewhere = uses_other_engine(state, lines[0][: found.start()])
         if is_rootless or is_elsewhere:
             return None
         return Container(found["engine"], found["new"] or found["existing"])
