@@ -102,8 +102,9 @@ def flaws(state: State) -> Iterator[Flaw]:
             Effect.UNGUARDED,
             f"{unit} seems to have left {processes.describe([min(pids)])} in a login session, where polity "
             "cannot end it",
-            f"polity must start the unit: when it may stop, run `systemctl stop {shell_word(unit)}` before "
-            "a first `add`, or else restart it. If this comes back, replace su or sudo in its start with "
+            f"polity must start the unit: when it may stop, run `systemctl stop {shell_word(unit)}`. End "
+            "what is left of it, or it will run twice. Then add the unit, or start it if it has a role. If "
+            "this comes back, replace su or sudo in its start with "
             "`setpriv --reuid=USER --regid=GROUP --init-groups COMMAND`",
         )
 
