@@ -11,7 +11,7 @@ G7  work that ran without a role is adopted only if no other node has worked bes
 G8  after the pin of a service that fails or is paused, its node has the mounts. No later service starts
     without a person, until that pin ends, and a pause is resumed
 
-`tied/judge.py` has the claims about the members, M1 to M6, which each script must keep too.
+`tied/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
 """
 
 import sys
@@ -62,6 +62,7 @@ class Act(Enum):
 
 class Mistake(Enum):
     UNBLOCK = "a user frees role and lock of a node that only hangs"
+    START_CONTAINER = "a user runs `docker start`"
 
 
 class Repair(Enum):
@@ -252,6 +253,8 @@ class Ties(Simulation):
                 self._ask(other, lambda session: session.recall(lock_of(ROLE)))
             case Mistake.UNBLOCK:
                 self._ask(other, self._unblock_blindly)
+            case Mistake.START_CONTAINER:
+                machine.docker.start_container()
             case Care.PIN:
                 self._as_user(other, self._pin)
             case Care.UNPIN:

@@ -50,6 +50,8 @@ class Service(Unit):
         self.external: External | None = None
         self.stop_post: Callable[[Callable[[], None]], object] | None = None
         """Stands for ExecStopPost=. It gets a function to call when it is done."""
+        self.other_properties: dict[str, str] = {}
+        """Those that `systemctl show` prints, and that mean nothing to the model."""
 
         self.main_pid = 0
         self.status_text = ""
@@ -146,6 +148,7 @@ class Service(Unit):
             "ExecMainStatus": str(self._main_status),
             "StatusText": self.status_text,
             "TimeoutStopUSec": self.settings.last("TimeoutStopSec", "1min 30s"),
+            **self.other_properties,
         }
 
     def _enter(self, sub_state: str) -> None:

@@ -6,6 +6,7 @@ M3  "up" is reported only while every member is up
 M4  each order is answered soon, in every state
 M5  systemd's watchdog for the supervisor matches the current deadline
 M6  a person's start or stop is never lost
+M7  a container that runs without the role is stopped soon
 
 Time counts against a supervisor only while it is *awake*: not while it stalls, or Python starts.
 """
@@ -85,6 +86,7 @@ class MemberJudge:
             self._check_order()
             self._check_timer()
             self._check_wishes()
+            self._check_container()
         else:
             self._lasted_s.clear()
 
@@ -265,3 +267,9 @@ class MemberJudge:
         is_busy = any(job.is_running for job in self._systemd.jobs.queued)
         would_cover = any(map(self._services_without, self._systemd.mounts))
         return self._is_working and not is_busy and not would_cover
+
+    # M7
+
+    def _check_container(self):
+        is_stray = self._machine.docker.pid and not self._machine.has_work
+        self._limit("M7", "a container runs without the role", is_stray, _REACTION_S)

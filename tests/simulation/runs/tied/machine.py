@@ -14,8 +14,9 @@ from polity_cli.units.guards import unit_texts
 from polity_cli.units.tie import Line, Tie
 from tests.simulation.runs.process import current
 from tests.simulation.runs.tied.judge import MemberJudge
+from tests.simulation.runs.tied.outside import Docker, Logind
 from tests.simulation.runs.tied.program import Program
-from tests.simulation.runs.tied.units import REQUIRED, TEXTS, is_present
+from tests.simulation.runs.tied.units import REQUIRED, STACK, TEXTS, WITH_SESSION, is_present
 from tests.simulation.runs.tied.watchdog import Watchdog
 from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import External, Systemd
@@ -60,6 +61,7 @@ class Machine:
         self._is_stopping = False
         self._busy_until_s = 0.0
         self._gone_s = -inf
+        self._revives_container = False
         self.boot(is_tied=False)
 
     @property
@@ -102,11 +104,18 @@ class Machine:
         self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
         self.supervisor.stop_post = self._last_resort
         self.judge = MemberJudge(self._world, self)
+        self.logind = Logind(self.systemd, self._on_change)
+        self.docker = Docker(self.systemd, self._on_change)
         self.systemd.on_change += [self._on_change, self.judge.on_change]
+        if self._revives_container:
+            # Only a manual lock has outlasted the boot. Otherwise the container is a stray.
+            self.has_work = self.fence == "manual"
+            self.docker.start_container()
         if is_tied:
             self.add_tie(adopts=False)
 
     def lose_power(self):
+        self._revives_container = bool(self.docker.pid)
         self.has_failed = True
         self.has_work = False
         self.was_restarted = True
@@ -151,14 +160,14 @@ class Machine:
     # What the supervisor's threads call
 
     def run(self, *words):
-        """Run `systemctl`. Its request and its answer each take time, in which the units may change."""
+        """Run `systemctl` or `docker`. Request and answer each take time, in which the units may change."""
         way_s = self._world.script.systemctl_s / 2
         self._sleep_until(self._net.now_s + way_s)
         if words[1] == "stop":
             self._note_stop()
         elif words[1] == "start":
             self.judge.on_start_by_supervisor(self.systemd.units[words[-1]])
-        answer = self.systemd.run(*words)
+        answer = self.docker.run(*words[1:]) if words[0] == "docker" else self.systemd.run(*words)
         self._sleep_until(self._net.now_s + way_s)
         return answer
 
@@ -166,9 +175,11 @@ class Machine:
         self._sleep_until(self._net.now_s + self._world.script.preempted_s)
 
     def processes_in(self, groups):
-        return {service.main_pid for service in self.services if service.control_group in groups} - {0}
+        mains = {service.main_pid for service in self.services if service.control_group in groups} - {0}
+        return mains | self.logind.processes_in(groups)
 
     def signal_all(self, pids, number):
+        self.logind.signal_all(pids, number)
         for service in self.services:
             if service.main_pid in pids:
                 service.kill(number)
@@ -200,7 +211,7 @@ class Machine:
         self._world.environment.tell(self.node, f"{unit.name} is {unit.sub_state}")
         if unit.name not in self.stored_units:
             return
-        is_here = any(map(is_present, self.members))
+        is_here = any(map(self._is_present, self.members))
         if self.has_work and not is_here:
             self.has_work = False
             self._gone_s = self._net.now_s
@@ -210,6 +221,10 @@ class Machine:
             self._is_stopping = False
             self._world.environment.tell(self.node, "the work starts")
             self._world.on_start(self)
+
+    def _is_present(self, unit):
+        outside = {WITH_SESSION: self.logind.workers, STACK: self.docker.pid}
+        return is_present(unit) or bool(outside.get(unit.name))
 
     def _note_stop(self):
         """Make the disks busy. So only a supervisor that keeps trying ends the work, and no KILL does."""
@@ -244,6 +259,8 @@ class Machine:
                 return
             for name in names:
                 self.systemd.units[name].kill(SIGKILL)
+            if WITH_SESSION in names:
+                self.logind.signal_all(set(self.logind.workers), SIGKILL)
             self.systemd.submit("stop", "--job-mode=ignore-dependencies", *names)
             shutil.rmtree(self.tie.runtime_folder)
             on_done()

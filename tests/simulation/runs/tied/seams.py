@@ -12,7 +12,7 @@ from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
 from polity_cli.system import files, logind, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
-from polity_cli.units.members import cgroup
+from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.mounts import Mount
 from tests.simulation.runs.process import current
@@ -27,6 +27,7 @@ def set_up(patch, environment, machines):
 
     _replace_threads(patch, environment.machines)
     _replace_system(patch, here)
+    _replace_outside_work(patch, environment, here)
     _delay_after_threads(patch, here)
     _listen_in(patch, here)
 
@@ -47,13 +48,22 @@ def _replace_system(patch, here):
     patch.setattr(systemd_signals, "listener", listener)
     patch.setattr(systemd, "run", lambda *words, **_: here().run(*words))
     patch.setattr(cgroup, "processes_in", lambda groups: here().processes_in(groups))
-    patch.setattr(logind, "sessions", list)
     patch.setattr(cgroup, "is_stop_command", lambda pid: False)
     patch.setattr(processes, "signal_all", lambda pids, number: here().signal_all(pids, number))
     patch.setattr(processes, "describe", str)
     patch.setattr(Mount, "of", lambda unit: stand_ins.Mount(here(), unit))
     _replace_in_units(patch, AddressKeeper, stand_ins.AddressKeeper)
     _replace_in_units(patch, Checker, lambda check, _: stand_ins.Checker(here(), check))
+
+
+def _replace_outside_work(patch, environment, here):
+    patch.setattr(logind, "sessions", lambda: list(here().logind.workers.values()))
+    patch.setattr(login_sessions, "CLAIMS", f"{environment.folder}/claims")  # only one node adopts
+    patch.setattr(login_sessions, "_remove_old_claims", lambda: None)
+    patch.setattr(engines, "_modification_times", lambda: here().docker.traces)
+    patch.setattr(stack_watch, "start_time", lambda pid: here().docker.start_time(pid))
+    for module in (engines, stack_watch):
+        patch.setattr(module, "time", SimpleNamespace(time=environment.net.clock))
 
 
 def _delay_after_threads(patch, here):

@@ -7,6 +7,8 @@ from tests.simulator.systemd import Mount
 REQUIRED = "broker.service"
 """A member requires this unit, which is no member itself."""
 APPENDED = "extra.service"
+WITH_SESSION = "app.service"
+STACK = "shop.service"
 TEXTS = {
     "data.mount": "[Mount]\nWhere=/data\nTimeoutSec=20",
     "logs.mount": "[Mount]\nWhere=/logs\nTimeoutSec=20",
@@ -14,6 +16,8 @@ TEXTS = {
     "web.service": f"[Unit]\nRequires={REQUIRED}\nAfter={REQUIRED}\n[Service]\nTimeoutStopSec=20",
     APPENDED: "[Service]\nType=notify\nTimeoutStartSec=20\nTimeoutStopSec=20",
     REQUIRED: "[Service]",
+    WITH_SESSION: "[Service]\nTimeoutStopSec=20",
+    STACK: "[Service]\nType=oneshot\nRemainAfterExit=yes\nTimeoutStopSec=20",
 }
 
 
