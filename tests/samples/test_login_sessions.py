@@ -82,6 +82,15 @@ def test_a_daemon_of_unproven_origin_is_refused_and_left_alone(host):
     assert workers(host, "other")
 
 
+def test_a_followers_daemon_is_refused_too(host):
+    bound = "[Unit]\nBindsTo=front.service\nAfter=front.service\n"
+    settings = f"{DAEMON}ExecStart=su - app -c 'worker follower'"
+    host.install("/etc/systemd/system/front.service", "[Service]\nExecStart=sleep infinity\n")
+    host.install("/etc/systemd/system/follower.service", f"{bound}[Service]\n{settings}\n")
+    host.do("systemctl start follower")
+    assert "name follower.service as a member" in host.run("polity service add front").stderr
+
+
 def test_sessions_are_watched_and_ended_with_their_services(host):
     host.do("systemctl start pam")
     await_workers(host, "pam")

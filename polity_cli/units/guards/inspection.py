@@ -136,6 +136,16 @@ def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Ite
         yield from _later_drop_ins(state)
         yield from _loose_parts(definition, unit, states)
         yield from _missing_requirements(definition, unit, state)
+        yield from _sessions_of_followers(definition, state)
+
+
+def _sessions_of_followers(definition: Definition, state: State) -> Iterator[Flaw]:
+    """Yield the followers that leave daemons in login sessions. Only a member's drop-in marks those."""
+    followers = {*related(state, "BoundBy"), *parts_of(state)} - set(definition.units)
+    services = sorted(name for name in followers if name.endswith(".service"))
+    for name, follower in look(services).items():
+        for flaw in login_sessions.flaws(follower):
+            yield flaw._replace(hint=f"name {name} as a member too, because {flaw.hint}")
 
 
 def _later_drop_ins(state: State) -> Iterator[Flaw]:
