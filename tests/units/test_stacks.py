@@ -69,7 +69,7 @@ class Docker:
         self._changes += 1
         os.utime(self._traces, (0, self._changes))
 
-    def run(self, *words):
+    def run(self, *words, timeout_s=None):
         self.calls += 1
         if self.is_down:
             raise Unfit("cannot connect")
@@ -244,6 +244,13 @@ def test_an_engine_that_is_a_member_answers_by_its_processes(docker, monkeypatch
     assert not members.presence(DOCKER, STOPPED)
     (group / "cgroup.procs").write_text(f"{os.getpid()}\n")
     assert "have left" in members.presence(DOCKER, STOPPED)
+
+
+def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(members):
+    members.states = {DOCKER: STOPPED, SHOP: STOPPED}
+    assert "--job-mode=ignore-dependencies" in members.start_words(DOCKER, ("restart",))
+    assert members.start_words(DOCKER, ("start",)) == ("start",)
+    assert members.start_words(SHOP, ("restart",)) == ("restart",)
 
 
 def test_a_supervisor_does_not_wait_for_its_own_member():

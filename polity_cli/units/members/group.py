@@ -249,9 +249,10 @@ class Group:
             shift.over.wait(_REFUSED_S)
         try:
             self._members.prepare_start(start.unit)
+            words = self._members.start_words(start.unit, start.words)
             with self._starting:
                 if not shift.over.is_set():
-                    systemd.systemctl(*start.words, "--no-block", "--", start.unit)
+                    systemd.systemctl(*words, "--no-block", "--", start.unit)
         except (Unfit, OSError) as error:
             logger.warning("%s cannot be started: %s", start.unit, error)
             shift.refusals[start.unit] = str(error)

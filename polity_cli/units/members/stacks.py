@@ -13,6 +13,8 @@ from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.containers import DOWN
 
 LABEL = "com.docker.compose."
+_ANSWER_S = 20.0
+"""Enough for a busy engine. At systemd's socket, a client would wait for ever for a daemon that has died."""
 _DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _LISTED_LABELS = ("project", "project.working_dir", "project.config_files", "service")
 _LIST_FORMAT = "\t".join(["{{.ID}}", *(f'{{{{.Label "{LABEL}{key}"}}}}' for key in _LISTED_LABELS)])
@@ -98,14 +100,17 @@ class Stack:
             return False
         period = (f"--since={container.started_s:.6f}", f"--until={time.time():.6f}")
         filters = (f"--filter=container={container.name}", "--filter=event=kill")
-        names = systemd.run(self.engine, "events", *period, *filters, "--format={{.Actor.Attributes.name}}")
+        names = self._ask("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
         return container.name in names.split()  # the filter also takes longer names
+
+    def _ask(self, *words: str) -> str:
+        return systemd.run(self.engine, *words, timeout_s=_ANSWER_S)
 
     def _inspect(self) -> list[Any]:
         ids = self._ids()
         while ids:
             try:
-                return list(json.loads(systemd.run(self.engine, "container", "inspect", *ids)))
+                return list(json.loads(self._ask("container", "inspect", *ids)))
             except Unfit:
                 earlier_ids, ids = ids, self._ids()  # one may have been removed meanwhile
                 if ids == earlier_ids:
@@ -115,7 +120,7 @@ class Stack:
     def _ids(self) -> list[str]:
         command = self.command
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
-        rows = [_Row(*line.split("\t")) for line in systemd.run(self.engine, "ps", *options).splitlines()]
+        rows = [_Row(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
         if command.project:
             self.projects.add(command.project)
         else:

@@ -14,6 +14,9 @@ from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 
 
 class EngineKind(ServiceKind):
+    # systemd would first stop the units that require Docker, whose stop commands wait for the dead daemon.
+    restart_options = ("--job-mode=ignore-dependencies",)
+
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._throttle = engines.Throttle()

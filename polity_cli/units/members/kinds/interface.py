@@ -39,6 +39,8 @@ class Kind(ABC):
     missing_unit_hint: str
     missing_file_hint: str
     """What to do if `needed_file` does not exist."""
+    restart_options: tuple[str, ...] = ()
+    """For the `systemctl restart` after a crash."""
 
     def __init__(self, name: str) -> None:
         self.name = name
