@@ -85,6 +85,7 @@ def test_the_path_unit_of_a_service_is_guarded(node):
 def test_a_part_that_replaces_its_service_is_guarded(node):
     node.properties["postfix.service"] = dict.fromkeys(("ConsistsOf", "Conflicts"), "postfix@-.service")
     assert f"{node.folder}/postfix@-.service.d/zz-polity.conf" in node.add("service", "add", "postfix")
+    assert "postfix@-" not in add(node, "postfix")[1]
 
 
 def test_a_unit_that_only_groups_others_is_refused(node):

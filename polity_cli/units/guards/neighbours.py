@@ -51,7 +51,7 @@ def advice_on_what_stays(
     parts = [part for state in states.values() for part in parts_of(state)]
     moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
     yield from _needed_units(definition, moving, options)
-    yield from _dependent_units(definition, moving, options)
+    yield from _dependent_units(definition, moving, parts, options)
     yield from _layers(definition, states)
     for unit, state in states.items():
         for flaw in kind_of(unit, state).revivals(definition, state):
@@ -85,9 +85,9 @@ def _leaves_work(name: str, state: State) -> bool:
 
 
 def _dependent_units(
-    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+    definition: Definition, moving: Mapping[str, State], parts: Sequence[str], options: Sequence[str]
 ) -> Iterator[Advice]:
-    started = set(definition.units)
+    started = {*definition.units, *parts}
     for state in moving.values():
         started.update(_related(state, _NEEDS))
     only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
