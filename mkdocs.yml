@@ -36,6 +36,8 @@ nav:
       - recipes/floating-address.md
       - recipes/postgresql.md
       - recipes/container.md
+      - recipes/nfs.md
+      - recipes/servers.md
       - samples.md
   - Running a cluster:
       - operations.md
