@@ -5,7 +5,7 @@ import re
 import shlex
 import socket
 import subprocess
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -165,11 +165,22 @@ def journal(unit: str) -> list[str]:
     return []
 
 
-def run(*words: str, timeout_s: float | None = _TIMEOUT_S) -> str:
+def run(
+    *words: str,
+    timeout_s: float | None = _TIMEOUT_S,
+    folder: str | None = None,
+    environment: Mapping[str, str] | None = None,
+) -> str:
     """Run a program and return its output. Raises Unfit."""
     try:
         done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=timeout_s
+            words,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            timeout=timeout_s,
+            cwd=folder,
+            env=environment,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Unfit(f"`{shlex.join(words)}` failed: {error}") from None

@@ -12,7 +12,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
-from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch
+from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch, stacks
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
@@ -69,7 +69,7 @@ class Docker:
         self._changes += 1
         os.utime(self._traces, (0, self._changes))
 
-    def run(self, *words, timeout_s=None):
+    def run(self, *words, **_):
         self.calls += 1
         if self.is_down:
             raise Unfit("cannot connect")
@@ -90,6 +90,7 @@ def docker(monkeypatch, tmp_path):
     monkeypatch.setattr(engines, "_TRACES", (str(tmp_path),))
     monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 0)
     monkeypatch.setattr("shutil.which", lambda name: name)
+    monkeypatch.setattr(stacks, "_VERDICTS", {})
     return engine
 
 
@@ -137,6 +138,50 @@ def test_the_name_of_a_unit_does_not_hide_its_containers(line):
     mark = login_sessions.mark_setting("git-ssh.service", unit())
     state = unit(line, Environment=mark.removeprefix("Environment="))
     assert not list(kind_of(SHOP, state).blind_spots(ALONE, state))
+
+
+CONFIG = """services:
+  db:
+    image: a
+  debug:
+    profiles:
+    - tools
+  proxy:
+    image: a
+  web:
+    depends_on:
+      db:
+        condition: service_started
+"""
+
+
+@pytest.mark.parametrize(
+    ("words", "config", "own"),
+    [
+        ("up", CONFIG, "db proxy web"),
+        ("--profile tools up", CONFIG, "db debug proxy web"),
+        ("up -d web", CONFIG, "db web"),
+        ("up", f"name: staging\n{CONFIG}", "copy"),
+        ("up -d web", "", "web"),
+        ("--profile tools up", "", ""),
+    ],
+)
+def test_a_stack_has_only_what_its_unit_starts(docker, words, config, own):
+    docker.config = config
+    for name in ("db", "debug", "proxy", "web"):
+        docker.put(name)
+    docker.put("copy", labels={f"{LABEL}project": "staging", f"{LABEL}service": "web"})
+    state = unit(f"docker compose {words}")
+    assert [it.name for it in stacks.Stack(ComposeCommand.of(state)).containers()] == own.split()
+    assert bool(list(kind_of(SHOP, state).blind_spots(ALONE, state))) == (not config)
+
+
+def test_the_engine_of_root_is_not_asked_for_the_stack_of_another(tmp_path):
+    (tmp_path / "env").write_text("DOCKER_HOST=unix:///run/other.sock")
+    (tmp_path / "config.json").write_text('{"currentContext": "rootless"}')
+    assert not ComposeCommand.of(unit(EnvironmentFiles=f"{tmp_path}/env (ignore_errors=no)"))
+    assert not ComposeCommand.of(unit(Environment=f"DOCKER_CONFIG={tmp_path}"))
+    assert not ComposeCommand.of(unit(User="nobody"))
 
 
 def test_the_containers_of_others_are_no_strays(docker, members):

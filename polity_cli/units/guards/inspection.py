@@ -25,7 +25,7 @@ from polity_cli.units.tie import Tie, unit_named
 from polity_cli.wire.ties import Effect, Flaw
 
 _PROPERTIES = (
-    *("WorkingDirectory", "Job", "InactiveExitTimestampMonotonic"),
+    *("WorkingDirectory", "EnvironmentFiles", "Job", "InactiveExitTimestampMonotonic"),
     *("LoadState", "ActiveState", "UnitFileState", "Transient", "Type", "RemainAfterExit", "ExecStart"),
     *("RefuseManualStart", "RefuseManualStop", "DropInPaths", "TriggeredBy", "BoundBy", "ConsistsOf"),
     *("Before", "SubState", "ControlGroup", "OnFailure", "User", "Environment", "ExecStop", "ExecStopPost"),

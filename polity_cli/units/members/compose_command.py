@@ -1,5 +1,6 @@
 """Reads from a unit which stack it starts. This needs no Compose file, which a standby may lack."""
 
+import grp
 import os
 import re
 import shlex
@@ -7,10 +8,9 @@ import shutil
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
-from polity_cli.units.members.containers import REVIVING, STARTS_CONTAINER, uses_engine, uses_other_engine
+from polity_cli.units.members.containers import STARTS_CONTAINER, uses_engine, uses_other_engine
 
 _VALUED = "-f|--file|-p|--project-name|--project-directory|--env-file|--profile"
 _COSMETIC = r"--(?:ansi|progress|parallel|log-level)[= ]\S+|--compatibility|--verbose|--no-ansi"
@@ -40,6 +40,10 @@ class ComposeCommand(NamedTuple):
     services: tuple[str, ...]
     starts_dependencies: bool
     detaches: bool
+    profiles: tuple[str, ...]
+    env_file: str
+    variables: tuple[tuple[str, str], ...]
+    """The environment for a call as root: of another user's unit, only Compose's own settings."""
 
     @staticmethod
     def of(state: State) -> "ComposeCommand | None":
@@ -52,28 +56,43 @@ class ComposeCommand(NamedTuple):
         last = commands[-1] if commands else None
         if last is None or any(other is None or not last._has_stack_of(other) for other in commands):
             return None
-        return last if len(commands) == 1 else last._replace(starts_dependencies=True)
+        named = [other.services for other in commands if other]
+        return last._replace(
+            services=sum(named, ()) if all(named) else (),
+            starts_dependencies=any(other.starts_dependencies for other in commands if other),
+        )
 
     def _has_stack_of(self, other: "ComposeCommand") -> bool:
         return self.words == other.words and self.working_folder == other.working_folder
 
     def is_all_that_ends(self, line: str) -> bool:
         """Return whether a command does nothing but end this stack."""
+        if self.services or self.profiles:  # it may end more than polity has checked
+            return False
         shell = rf"^\S*sh -\w+ (cd {re.escape(self.working_folder)}/? ?(&&|;) )?(exec )?"
         found = _END.fullmatch(re.sub(shell, "", line))
         return found is not None and tuple(f"{found['program']}{found['options']}".split()) == self.words
 
-    def services_with_restart_policy(self, state: State) -> list[str]:
-        """Ask Compose what its files say. Returns none if it cannot read them, as on a standby."""
-        variables = [f"{name}={value}" for name, value in _environment(state).items()]
-        with suppress(Unfit):
-            config = systemd.run("env", f"--chdir={self.working_folder}", *variables, *self.words, "config")
-            return [name for name in _with_restart_policy(config) if self.covers(name)]
-        return []
+    @property
+    def default_project(self) -> str:
+        return project_name(os.path.basename(self.project_folder))
 
-    def covers(self, service: str) -> bool:
-        """Return whether the command may start a service. Version 1 does not label the dependencies."""
-        return self.starts_dependencies or not self.services or service in self.services
+
+def project_name(text: str) -> str:
+    """Return the name that Compose makes of a text."""
+    return re.sub("[^-_a-z0-9]", "", text.lower())
+
+
+def variables_in(path: str) -> dict[str, str]:
+    """Read the plain assignments of a file of variables; none if it is missing."""
+    assignments = re.findall(r"^\s*(?:export )?(\w+)=(.*)", _text_of(path), re.MULTILINE)
+    return {name: value.strip().strip("'\"") for name, value in assignments}
+
+
+def _text_of(path: str) -> str:
+    with suppress(OSError), open(path, errors="replace") as file:
+        return file.read()
+    return ""
 
 
 def _starting_lines(setting: str) -> list[str]:
@@ -108,15 +127,23 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     if engine is None or _EXPANDED.search(projects[-1] or " ".join([project_folder, *files])):
         return None
     rest = found["rest"]
+    user = state["User"] or "root"
+    if _EXPANDED.search(" ".join([rest, *values("--profile")])) or _has_other_engine(user, variables):
+        return None
+    profiles = values("--profile") or variables.get("COMPOSE_PROFILES", "").split(",")
+    env_files = values("--env-file") or [f"{project_folder}/.env"]
     return ComposeCommand(
         engine=engine,
         words=tuple(f"{found['program']}{found['options']}".split()),
         working_folder=working_folder,
-        project=re.sub("[^-_a-z0-9]", "", projects[-1].lower()),  # as version 1 does
+        project=project_name(projects[-1]),
         project_folder=project_folder,
         files=tuple(filter(None, files)),
-        services=() if _EXPANDED.search(rest) else tuple(_OPTION_OF_UP.sub("", rest).split()),
+        services=tuple(_OPTION_OF_UP.sub("", rest).split()),
         starts_dependencies="--no-deps" not in rest.split(),
+        profiles=tuple(filter(None, profiles)),
+        env_file=os.path.join(working_folder, env_files[-1]),
+        variables=tuple(it for it in variables.items() if user == "root" or it[0].startswith("COMPOSE_")),
         detaches=found["verb"] == "start" or bool(_DETACHES.search(rest)),
     )
 
@@ -130,9 +157,12 @@ def _working_folder(state: State, earlier_commands: str) -> str:
 
 
 def _environment(state: State) -> dict[str, str]:
+    variables: dict[str, str] = {}
     with suppress(ValueError):
-        return dict(word.split("=", 1) for word in shlex.split(state["Environment"]))
-    return {}
+        variables = dict(word.split("=", 1) for word in shlex.split(state["Environment"]))
+    for path in re.findall(r"(/.*?) \(ignore_errors=", state["EnvironmentFiles"]):
+        variables |= variables_in(path)
+    return variables
 
 
 def _client_of(program: str) -> str | None:
@@ -141,9 +171,13 @@ def _client_of(program: str) -> str | None:
     return shutil.which(program.removesuffix("-compose")) or shutil.which("docker")
 
 
-def _with_restart_policy(config: str) -> list[str]:
-    """Read the output of `compose config`, which both versions indent alike."""
-    section = re.search(r"^services:\n((?: .*\n|\n)*)", config, re.MULTILINE)
-    services = re.findall(r"^  (\S+):\n((?:   .*\n|\n)*)", section[1] if section else "", re.MULTILINE)
-    policy = re.compile(rf"^(    restart|        condition): ['\"]?(any|{REVIVING})", re.MULTILINE)
-    return [name for name, settings in services if policy.search(settings)]
+def _has_other_engine(user: str, variables: dict[str, str]) -> bool:
+    """Return whether the unit may talk to another daemon than the supervisor would."""
+    if variables.get("DOCKER_HOST") or variables.get("DOCKER_CONTEXT"):
+        return True
+    folder = variables.get("DOCKER_CONFIG") or os.path.expanduser(f"~{user}/.docker")
+    if re.search(r'"currentContext":\s*"(?!default"|")', _text_of(f"{folder}/config.json")):
+        return True
+    with suppress(KeyError):
+        return user != "root" and user not in grp.getgrnam("docker").gr_mem
+    return True

@@ -27,6 +27,7 @@ UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
 _PROPERTIES = (
     "WorkingDirectory",
+    "EnvironmentFiles",
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),

@@ -10,11 +10,10 @@ from typing import Any, NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.members.compose_command import ComposeCommand
+from polity_cli.units.members.compose_config import ANSWER_S, ComposeConfig
 from polity_cli.units.members.containers import DOWN
 
 LABEL = "com.docker.compose."
-_ANSWER_S = 20.0
-"""Enough for a busy engine. At systemd's socket, a client would wait for ever for a daemon that has died."""
 _DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _LISTED_LABELS = ("project", "project.working_dir", "project.config_files", "service")
 _LIST_FORMAT = "\t".join(["{{.ID}}", *(f'{{{{.Label "{LABEL}{key}"}}}}' for key in _LISTED_LABELS)])
@@ -62,17 +61,18 @@ class _Row(NamedTuple):
     service: str
 
 
+_VERDICTS: dict[tuple[object, ...], dict[str, bool]] = {}
+"""For each stack, whether a container belongs to it. That outlasts edits of the files, and their disk."""
+
+
 class Stack:
-    """The containers that `compose up` makes for a command. Those of `compose run` are not among them.
+    """The containers that `compose up` makes for a command. Those of `compose run` are not among them."""
 
-    `projects` gathers the names that were found. The caller keeps it, because the folder may be a link
-    that points elsewhere later.
-    """
-
-    def __init__(self, command: ComposeCommand, projects: set[str]) -> None:
+    def __init__(self, command: ComposeCommand) -> None:
         self.command = command
         self.engine = command.engine
-        self.projects = projects
+        self.uncertain: list[str] = []
+        """The services that the latest search has left alone, although they may belong to the stack."""
 
     def containers(self) -> list[StackContainer]:
         """Return the containers, also those that have ended. Raises Unfit."""
@@ -104,7 +104,7 @@ class Stack:
         return container.name in names.split()  # the filter also takes longer names
 
     def _ask(self, *words: str) -> str:
-        return systemd.run(self.engine, *words, timeout_s=_ANSWER_S)
+        return systemd.run(self.engine, *words, timeout_s=ANSWER_S)
 
     def _inspect(self) -> list[Any]:
         ids = self._ids()
@@ -121,13 +121,32 @@ class Stack:
         command = self.command
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
         rows = [_Row(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
+        key = (command.words, command.working_folder, command.project, command.services, command.profiles)
+        earlier = _VERDICTS.get(key, {})
+        verdicts = {row.id: earlier[row.id] for row in rows if row.id in earlier}
+        new = [row for row in rows if row.id not in verdicts and self._is_candidate(row)]
+        if new and (config := ComposeConfig.of(command)):
+            for row in rows:
+                verdicts.setdefault(row.id, row.project == config.project and row.service in config.services)
+            new = []
+        _VERDICTS[key] = verdicts
+        evident = [row for row in new if self._is_evident(row)]
+        self.uncertain = sorted(f"{row.project}/{row.service}" for row in new if row not in evident)
+        return [row.id for row in rows if verdicts.get(row.id) or row in evident]
+
+    def _is_candidate(self, row: _Row) -> bool:
+        command = self.command
         if command.project:
-            self.projects.add(command.project)
-        else:
-            rows = [row for row in rows if self._shares_file_with(row)]
-            folders = (command.project_folder, os.path.realpath(command.project_folder))
-            self.projects.update(row.project for row in rows if os.path.normpath(row.folder) in folders)
-        return [row.id for row in rows if row.project in self.projects and command.covers(row.service)]
+            return row.project == command.project
+        folders = (command.project_folder, os.path.realpath(command.project_folder))
+        return os.path.normpath(row.folder) in folders and self._shares_file_with(row)
+
+    def _is_evident(self, row: _Row) -> bool:
+        """Return whether the unit alone shows that it starts a candidate."""
+        command = self.command
+        if row.project != (command.project or command.default_project):
+            return False
+        return row.service in command.services if command.services else not command.profiles
 
     def _shares_file_with(self, row: _Row) -> bool:
         """Tell apart the stacks of one folder. Version 1 notes the paths as they were typed."""

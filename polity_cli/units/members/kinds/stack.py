@@ -9,6 +9,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.compose_command import ComposeCommand
+from polity_cli.units.members.compose_config import ComposeConfig
 from polity_cli.units.members.containers import REVIVING
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
@@ -23,21 +24,21 @@ class StackKind(ContainerKind):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._stack_watch = StackWatch()
-        self._projects: set[str] = set()
 
     def _workload(self, state: State) -> Stack:
         command = ComposeCommand.of(state)
         if command is None:
             raise Unfit(f"{self.name} starts no stack any more")
-        return Stack(command, self._projects)
+        return Stack(command)
 
     # Admission and inspection
 
     def check_in_line(self, definition: Definition, state: State) -> None:
         super().check_in_line(definition, state)
         stack = self._workload(state)
-        if DOCKER not in definition.units and (services := stack.command.services_with_restart_policy(state)):
-            flaw = self._restart_policy(stack, services)
+        config = None if DOCKER in definition.units else ComposeConfig.of(stack.command)
+        if config and config.with_restart_policy:
+            flaw = self._restart_policy(stack, config.with_restart_policy)
             raise BadInput(flaw.text, hint=flaw.hint)
         if is_up(state):
             with suppress(Unfit):  # the supervisor reports a silent engine
@@ -61,11 +62,20 @@ class StackKind(ContainerKind):
             revived = [it for it in stack.containers() if re.fullmatch(REVIVING, it.restart_policy)]
             if revived:
                 yield self._restart_policy(stack, {container.service for container in revived}, revived)
-        if len(stack.projects) > 1:
-            text = (
-                f"polity takes the projects {', '.join(sorted(stack.projects))} all for that of {self.name}"
+
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+        if DOCKER in definition.units:
+            return
+        stack = self._workload(state)
+        with suppress(Unfit):  # the supervisor reports a silent engine
+            stack.containers()
+        if stack.uncertain:
+            names = ", ".join(stack.uncertain)
+            text = f"polity cannot tell whether {self.name} starts {names}, and does not check that"
+            hint = (
+                f"make `{shlex.join(stack.command.words)} config` work on this node, or {self._naming_hint}"
             )
-            yield Flaw(Effect.DOUBTFUL, text, self._naming_hint)
+            yield Flaw(Effect.DOUBTFUL, text, hint)
 
     def _restart_policy(
         self, stack: Stack, services: Iterable[str], containers: Iterable[StackContainer] = ()
@@ -84,12 +94,8 @@ class StackKind(ContainerKind):
         return f"give each call of Compose in {self.name} the present name of its project, as `-p NAME`"
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        command = self._workload(state).command
-        if command.services and command.starts_dependencies:
-            yield (
-                f"a standby stops all containers in the project of {self.name}. With `up --no-deps` it stops "
-                "only those of the named services"
-            )
+        for flaw in self.blind_spots(definition, state):
+            yield flaw.text
         yield from super().caveats(definition, state)
 
     def _has_lost_its_daemon(self, state: State) -> bool:
