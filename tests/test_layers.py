@@ -31,7 +31,18 @@ LAYERS = [
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
 # The rooms of `units/`, from the top down.
-ROOMS = ["__init__", "setup", "supervisor", "guards", "members", "fences", "job_lock", "tie", "definition"]
+ROOMS = [
+    "__init__",
+    "setup",
+    "supervisor",
+    "guards",
+    "storage",
+    "members",
+    "fences",
+    "job_lock",
+    "tie",
+    "definition",
+]
 
 # The consensus package may not use the clock, random numbers, files or the network.
 PURE = {

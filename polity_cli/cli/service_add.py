@@ -22,9 +22,9 @@ from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import Changes
-from polity_cli.units.definition import Definition
+from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.setup import admission, health_trial, install, rivals, uninstall
+from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
 from polity_cli.units.setup.outcome import Outcome, await_outcome
 from polity_cli.units.setup.plan import Plan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
@@ -43,7 +43,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
         3: "no: the line needs a restart, and the service is pinned",
-        8: "no systemd, not root, no watchdog device, or a member does not start",
+        8: "no systemd, not root, no usable fence, or a member does not start",
     },
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
@@ -82,7 +82,7 @@ def add(
     gone. Name a shared disk as a member, or nothing keeps two nodes from mounting it:
 
     \b
-      polity service add srv-data.mount postgresql@15-main --fence watchdog
+      polity service add srv-data.mount postgresql@15-main --fence disk
 
     This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
     after each boot. On a node without the role, starting a UNIT does nothing. Its sockets, and units with
@@ -139,7 +139,10 @@ def _carry_out(
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
         known = rivals.members_so_far(tie, definition.role)
+        had_disk_fence = tie.definition().fence == Fence.DISK
         install.add(tie, definition, changes, plan)
+        if definition.fence != Fence.DISK:
+            _leave_disk_fence(line, definition, had_fence=had_disk_fence)
     for path in changes.written:
         terminal.say(f"wrote {path}")
     deadline = Deadline(invocation.options.timeout)
@@ -156,6 +159,11 @@ def _carry_out(
         for sentence in note.splitlines():
             terminal.say(sentence)
     return Answer({"outcome": outcome, **data}, text, note=note)
+
+
+def _leave_disk_fence(line: Line, definition: Definition, *, had_fence: bool) -> None:
+    if news := disk_fence.leave(line, definition, had_fence=had_fence):
+        terminal.say(news)
 
 
 def _warn(definition: Definition, states: dict[str, State], options: list[str]) -> None:

@@ -77,8 +77,9 @@ def with_tie(function: Function) -> Function:
         click.option(
             "--fence",
             type=click.Choice([*map(str, Fence)]),
-            help="What lets another node start while the holder is silent: a reset of the holder by its "
-            "watchdog device, a person's word, or just the end of the lease [none; a mount needs a choice].",
+            help="What lets another node start while the holder is silent: a disk that refuses the holder, "
+            "a reset by its watchdog device, a person's word, or just the end of the lease "
+            "[none; a mount needs a choice].",
         ),
         click.option(
             "--stop-timeout",

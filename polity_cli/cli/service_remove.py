@@ -13,9 +13,9 @@ from polity_cli.cli.retirement import retire
 from polity_cli.cli.service_options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
-from polity_cli.units.definition import Definition
+from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.guards import inspection, layout
-from polity_cli.units.setup import uninstall
+from polity_cli.units.setup import disk_fence, uninstall
 from polity_cli.units.setup.supervisor_state import state_of
 
 
@@ -78,6 +78,8 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
             sentences.insert(1, f"The voters may not know that, and wait for this node: see `{unblock}`.")
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
+        if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
+            sentences.append(news)
     uninstall.delete_tombstone(target.tie)
     return Answer({"outcome": "removed", **data}, " ".join(sentences))
 

@@ -1,5 +1,6 @@
 """Retires a role once its job or service has been removed from its last node."""
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from polity_cli.client import uses
@@ -9,7 +10,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import HUNG_S, Origin, Phase, WorkReport
+from polity_cli.wire.report import HUNG_S, NodeReport, Origin, Phase, WorkReport
 
 _REASON = "removed from its last node"
 
@@ -56,13 +57,18 @@ def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "
     users = (node for node, report in reports.items() if any(map(_is_set_up, report.work)))
     if nodes := tuple(node for node in users if node != but):
         return Retirement(nodes)
+    if silent := silent_nodes(session, reports, deadline):
+        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
+    return Retirement()
+
+
+def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: Deadline) -> list[str]:
+    """Return the other nodes of whose work these reports say nothing. Raises PolityError."""
     # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
     known = {member.name for member in session.members()}
     known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
     heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
-    if silent := sorted(known - heard):
-        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
-    return Retirement()
+    return sorted(known - heard)
 
 
 def _is_set_up(work: WorkReport) -> bool:

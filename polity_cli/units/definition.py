@@ -13,6 +13,7 @@ SHORTEST_LEASE_S = 3
 class Fence(StrEnum):
     """What lets another node start while the holder is silent."""
 
+    DISK = "disk"
     WATCHDOG = "watchdog"
     MANUAL = "manual"
     NONE = "none"
@@ -93,6 +94,10 @@ class Definition(NamedTuple):
     @property
     def is_fenced(self) -> bool:
         return self.fence not in (None, Fence.NONE)
+
+    def fences(self, unit: str) -> bool:
+        """Return whether the fence keeps this unit of a silent node from doing harm."""
+        return unit in self.disk_layers if self.fence == Fence.DISK else self.is_fenced
 
     @property
     def patience_s(self) -> float:

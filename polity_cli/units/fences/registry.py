@@ -1,6 +1,7 @@
 """Lists the fences."""
 
 from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.fences.disk import DiskFence
 from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.fences.manual import ManualFence
 from polity_cli.units.fences.none import NoFence
@@ -11,6 +12,7 @@ from polity_cli.units.tie import Tie
 def fences_of(tie: Tie) -> dict[Fence, Fencing]:
     """Return each fence for this tie. An earlier line of the tie may have left any of them armed."""
     return {
+        Fence.DISK: DiskFence(),
         Fence.WATCHDOG: WatchdogFence(Watchdog(tie.stem)),
         Fence.MANUAL: ManualFence(),
         Fence.NONE: NoFence(),

@@ -7,13 +7,14 @@ It finds what would let a member start without the role, or would keep the node 
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import cgroup, login_sessions
@@ -21,6 +22,7 @@ from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.kinds.mount import DISK_WRITERS
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
+from polity_cli.units.storage.registry import storage_of
 from polity_cli.units.tie import Tie, unit_named
 from polity_cli.wire.ties import Effect, Flaw
 
@@ -81,6 +83,18 @@ def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> It
     yield from _missing_files(definition, states)
     yield from _flaws_of_supervisor(tie, definition)
     yield from fence_of(tie, definition).flaws()
+    yield from _flaws_of_storage(definition)
+
+
+def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:
+    if definition.fence == Fence.DISK:
+        yield from storage_of(definition).flaws()
+        return
+    with suppress(Unfit):  # most disks cannot fence
+        if definition.mounts and storage_of(definition).is_fenced():
+            text = "--fence disk is in force on the disk, which may refuse this node with its other fence"
+            hint = "give the same `polity service add` on each node, while all nodes answer"
+            yield Flaw(Effect.DOUBTFUL, text, hint)
 
 
 def unguarded(tie: Tie, states: Mapping[str, State]) -> list[str]:

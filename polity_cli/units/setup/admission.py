@@ -18,7 +18,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
@@ -26,7 +26,7 @@ from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.setup import address_conflicts, rivals
+from polity_cli.units.setup import address_conflicts, disk_fence, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
@@ -48,8 +48,13 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
         raise BadInput(
             f"{definition.mounts[0]} needs a --fence, because a node that is silent may still write to the "
             "disk",
-            hint="with --fence watchdog such a node resets itself, and with --fence manual the role waits "
-            "for a person. --fence none is only for a file system that several nodes may mount",
+            hint="with --fence disk the storage refuses such a node, with --fence watchdog it resets itself, "
+            "and with --fence manual the role waits for a person. --fence none is only for a file system "
+            "that several nodes may mount",
+        )
+    if definition.fence == Fence.DISK and not definition.mounts:
+        raise BadInput(
+            "--fence disk needs a mount", hint="name the mount of the disk, or choose another fence"
         )
     if seats > 1 and (definition.addresses or (definition.mounts and definition.is_fenced)):
         raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
@@ -210,6 +215,7 @@ def check_cluster(
     warnings = _check_home(session, tie, definition)
     warnings += rivals.check(session, tie, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
+    warnings += disk_fence.admit(session.node, tie.definition(), definition)
     lasting = _changed_lasting_members(tie, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(

@@ -4,13 +4,15 @@ from polity_cli.errors import Unfit
 from polity_cli.units.members.addresses import NoCard
 from polity_cli.units.supervisor.node import Node
 from polity_cli.units.supervisor.rules.facts import Trouble
+from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 
 
 class Fitness:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, storage: StorageKeeper) -> None:
         self.timeout_s = 0
         """Of the fence, as of the latest `check` that has succeeded."""
         self._node = node
+        self._storage = storage
         self._result: int | Trouble | None = None
 
     def check(self, *, is_adopting: bool) -> Trouble | None:
@@ -33,6 +35,8 @@ class Fitness:
             if not only_fence:
                 self._node.upkeep.check_fit()
                 self._node.group.addresses.check_cards()
+                if trouble := self._storage.trouble():
+                    return trouble
             return self._node.fence.timeout_s()
         except (Unfit, OSError) as error:
             return trouble_of(error)

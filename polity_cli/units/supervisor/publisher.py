@@ -14,6 +14,7 @@ from polity_cli.run.unfit import UnfitStandby
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.node import Node
 from polity_cli.units.supervisor.record import Mode, Record
@@ -21,6 +22,7 @@ from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Showin
 from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.version import __version__
 from polity_cli.wire.report import Phase
+from polity_cli.wire.ties import Findings
 
 _AT_WORK = (Mode.RUNNING, Mode.PINNED)
 
@@ -36,6 +38,23 @@ class StatusPublisher:
         self._showing = Showing("")
         self._record: Record | None = None
         self._fields: dict[str, object] = {}
+        self._inspected = Findings()
+        self._findings = Findings()
+
+    def on_findings(self, findings: Findings) -> None:
+        """Take the result of an inspection. Any thread may call this."""
+        self._inspected = findings
+        self._node.waker.wake()
+
+    def publish_findings(self, storage: Condition) -> None:
+        """Send what the inspection and the checks of the storage have found, if that has changed."""
+        inspected = self._inspected
+        findings = inspected._replace(flaws=(*inspected.flaws, *storage.flaws))
+        if findings != self._findings:
+            self._findings = findings
+            self.reporter.on_findings(findings)
+        if storage.fields:
+            self.reporter.describe(**storage.fields)
 
     def publish(self, decision: Decision, facts: Facts) -> None:
         """Send what has changed. Never waits."""

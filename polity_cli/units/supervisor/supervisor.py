@@ -31,6 +31,7 @@ from polity_cli.units.supervisor.rules.decide import decide
 from polity_cli.units.supervisor.rules.decision import Decision, Errand, Showing, State
 from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import Facts, Trouble
+from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 from polity_cli.units.supervisor.succession import Succession
 from polity_cli.units.supervisor.tie_run import TieRun
 from polity_cli.units.supervisor.timers import TimerSetter
@@ -52,7 +53,8 @@ class Supervisor:
         self._errands = Errands(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = State(Mode.WITHDRAWING, boottime_s())
-        self._fitness = Fitness(node)
+        self._storage = StorageKeeper(node, self._custody)
+        self._fitness = Fitness(node, self._storage)
         self._error: Unfit | OSError | None = None
         """Why the latest decision could not be carried out."""
 
@@ -63,7 +65,7 @@ class Supervisor:
         node.group.on_patrol = self._fitness.wake_at_change
         node.control.start(self._publisher.on_reload_error)
         with node.ending.waking(node.waker.wake), closing(self._reporter), closing(self._role):
-            node.upkeep.begin(self._reporter.on_findings, node.ending)
+            node.upkeep.begin(self._publisher.on_findings, node.ending)
             self._begin(inherited, adopts=adopts)
             while (decision := self._step()).state.mode is not Mode.ENDED:
                 self._checks.sleep_until(decision.wake_s)
@@ -76,6 +78,7 @@ class Supervisor:
             logger.log(remark.level, "%s", remark.text)
         self._enter(decision.state)
         self._act(decision)
+        self._publisher.publish_findings(self._storage.condition())
         self._publisher.publish(decision, facts)
         self._errands.keep(decision.errands)
         self._answer(decision)
@@ -124,9 +127,10 @@ class Supervisor:
             job=node.job,
             definition=node.definition,
             must_end=node.ending.is_set(),
-            members=members,
+            members=members._replace(stop=self._storage.after_members(members.stop)),
             lock=lock,
             timers=self._timers.facts(),
+            has_storage=self._storage.is_taken,
             busy=self._errands.busy,
             passed_s=self._checks.passed_s,
             trouble=trouble,
@@ -137,7 +141,7 @@ class Supervisor:
     def _trouble(self) -> Trouble | None:
         """Return what has failed with the members here, or else what would keep them from starting."""
         if self._state.mode in _WITH_MEMBERS:
-            return trouble_of(self._error) if self._error else None
+            return trouble_of(self._error) if self._error else self._storage.trouble()
         if trouble := self._fitness.check(is_adopting=self._adoption is not None):
             return trouble
         if Errand.TAKE_LOCK in self._errands.busy and self._fitness.timeout_s != self._custody.timeout_s:
@@ -152,6 +156,7 @@ class Supervisor:
         if state.mode in _WITH_MEMBERS:
             self._adoption = None
         self._state = state
+        self._storage.follow(state.mode, is_adopting=self._adoption is not None)
 
     def _act(self, decision: Decision) -> None:
         """Set timers, members and checks. If that fails for running work, the next decision stops it."""

@@ -86,7 +86,7 @@ class Kind(ABC):
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         """Yield what a tie cannot do for the unit."""
-        if not definition.is_fenced and self.may_outlive_processes(state):
+        if not definition.fences(self.name) and self.may_outlive_processes(state):
             yield (
                 f"the work of {self.name} may outlive its processes. If this node is cut off and cannot end "
                 "that work in time, another node starts beside it. --fence watchdog or --fence manual "

@@ -100,6 +100,8 @@ class Facts(NamedTuple):
     role: RoleFacts
     lock: LockFacts
     timers: TimerFacts
+    has_storage: bool
+    """Whether the storage refuses all other nodes, if the fence asks for that."""
     busy: Collection[Errand]
     passed_s: float
     """See `Readiness`."""

@@ -143,7 +143,7 @@ def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settl
     _, lock = facts.leases
     members = facts.members
     are_timers_set = facts.timers.in_force == timers
-    has_permit = members.duty is Duty.RUN or are_timers_set
+    has_permit = members.duty is Duty.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
     showing = _showing(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s
@@ -193,8 +193,10 @@ def _showing(state: State, readiness: Readiness, facts: Facts) -> Showing:
     text = f"runs {facts.definition.text} for {role.text}"
     if state.mode is Mode.PINNED:
         text += ", pinned"
+    unseen = next(iter(facts.definition.disk_layers), "")
+    if not facts.has_storage:
+        return Showing(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
     if facts.members.is_silent:
-        unseen = next(iter(facts.definition.disk_layers), "")
         return Showing(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
     if look is None:
         return Showing(text)

@@ -1,0 +1,86 @@
+"""What the commands do for `--fence disk`: admit it, try it, and undo it on the last node that had it."""
+
+import os
+
+from polity_cli.client.reports import read_reports
+from polity_cli.client.retirement import silent_nodes
+from polity_cli.client.session import Session
+from polity_cli.errors import PolityError, StillWorking
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import Deadline
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.setup.supervisor_state import session_for, state_of
+from polity_cli.units.storage.registry import storage_of
+from polity_cli.units.tie import Line, Tie
+
+_BY_HAND = 'See "Freeing a disk" in the manual.'
+
+
+def admit(node: str, before: Definition, after: Definition) -> list[str]:
+    """Raise BadInput or Unfit if a line would newly rely on storage that cannot fence. Returns warnings."""
+    if after.fence != Fence.DISK or (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
+        return []
+    if os.geteuid():
+        return ["the disk was not checked, which needs root"]
+    warnings = storage_of(after).admit(node)
+    if before.mounts and before.fence != Fence.DISK:
+        warnings.append(
+            "a node with another fence may be unable to take over, so give this line on each node"
+        )
+    return warnings
+
+
+def leave(line: Line, definition: Definition, *, had_fence: bool) -> str:
+    """Free the storage if no other node has the fence. Returns sentences on that, if there is any news.
+
+    Call this once the node's own report shows the change. So of several changes at once, one sees no other.
+    """
+    if not definition.mounts:
+        return ""
+    disk = f"The disk of {definition.role}"
+    try:
+        storage = storage_of(definition)
+        if not storage.is_fenced():
+            return ""
+    except (PolityError, OSError) as error:
+        return f"{disk} may still refuse writes: {error}. {_BY_HAND}" if had_fence else ""
+    try:
+        with session_for(line) as session:
+            if why := _why_keep(session, definition.role):
+                return f"{disk} stays fenced, and may refuse this node: {why}"
+            storage.unfence(session)
+    except (PolityError, OSError) as error:
+        return f"{disk} may still refuse writes: {error}. {_BY_HAND}"
+    return f"{disk} is fenced no longer, because no node has --fence disk for it."
+
+
+def _why_keep(session: Session, role: str) -> str:
+    """A silent node may be paused with the disk mounted."""
+    deadline = Deadline(QUERY_TIMEOUT_S)
+    reports = read_reports(session, roles=[session.name_of(role, deadline=deadline)])
+    reports.pop(session.node, None)
+    users = [
+        node for node, report in reports.items() if any(work.fence == Fence.DISK for work in report.work)
+    ]
+    if users:
+        return f"--fence disk is still set up on {', '.join(users)}."
+    if silent := silent_nodes(session, reports, deadline):
+        return f"{', '.join(silent)} did not answer, and may still have --fence disk. {_BY_HAND}"
+    return ""
+
+
+def prove_refusal(node: str) -> list[str]:
+    """Raise PolityError unless the storage of each role for which this node stands by refuses it."""
+    ties = [tie for tie in Tie.all() if tie.definition().fence == Fence.DISK]
+    standing_by = [tie for tie in ties if not state_of(tie).may_have_work]
+    if not standing_by:
+        raise StillWorking(
+            f"nothing was tried: {node} stands by for no role with --fence disk",
+            hint="run this on a standby, while another node holds the role",
+        )
+    lines = []
+    for tie in ties:
+        definition = tie.definition()
+        seen = storage_of(definition).prove_refusal(node) if tie in standing_by else ["runs here; not tried"]
+        lines += [f"{definition.role}: {text}" for text in seen]
+    return lines

@@ -1,0 +1,155 @@
+"""The order of steps by which the holder of a work lock becomes the only writer of a disk.
+
+A reserved disk accepts writes, and the removal of keys, only from paths with a key. So a node
+
+1. registers a key that no earlier term has used;
+2. reads the other keys;
+3. only then has a quorum confirm its lock, so that all those keys are of earlier holders;
+4. removes those keys, and reserves the disk;
+5. reads back that it has the reservation and the only key, or else returns to step 2.
+
+A node may be paused between any two steps. If it is deposed before step 3, it removes no key. If that happens
+later, it does not know the key of its successor, which removes the node's own.
+
+No disk can refuse step 1. Under a mount, that step would let stale data through, so it has a confirmation
+and a read of the reservation on either side.
+"""
+
+import hashlib
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.consensus.names import composed
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.units.storage.interface import Access
+from polity_cli.units.storage.scsi import Conflict, Disk, Reservation
+
+_ROUNDS = 5
+"""Each deposed node that wakes during a round may cost another."""
+FREEING_HINT = 'if no machine uses the disk any more, see "Freeing a disk" in the manual'
+
+
+class Taken(Unfit):
+    """The reservation belongs to somebody from whom this node must not take it."""
+
+
+class Key(NamedTuple):
+    """A key has 24 bits for the role, 24 for the node, and 16 for the term. Other versions read these."""
+
+    role: int
+    node: int
+    term: int
+
+    @staticmethod
+    def of(role: str, node: str = "", term: int = 0) -> "Key":
+        return Key(_digest(role), _digest(node), term & 0xFFFF)
+
+    @staticmethod
+    def decode(number: int) -> "Key":
+        return Key(number >> 40, (number >> 16) & 0xFFFFFF, number & 0xFFFF)
+
+    @property
+    def number(self) -> int:
+        return self.role << 40 | self.node << 16 | self.term
+
+    def shares_role(self, reservation: Reservation) -> bool:
+        return reservation.has_own_type and Key.decode(reservation.key).role == self.role
+
+    def shares_node(self, reservation: Reservation) -> bool:
+        return self.shares_role(reservation) and Key.decode(reservation.key).node == self.node
+
+
+def _digest(name: str) -> int:
+    return int.from_bytes(hashlib.sha256(composed(name).encode()).digest()[:3])
+
+
+def reservation_of_role(disk: Disk, key: Key) -> Reservation | None:
+    """Read the reservation. Raises Taken if the work lock of this role says nothing about its holder."""
+    found = disk.reservation()
+    if found is not None and not key.shares_role(found):
+        raise Taken(
+            f"{disk.path} is reserved by another role or program, with the key {found.key:#x}",
+            hint=f"give each role a whole disk; {FREEING_HINT}",
+        )
+    return found
+
+
+def reservation_of_node(disk: Disk, key: Key) -> Reservation | None:
+    """Read the reservation. Raises Taken if another node may have written under this node's mount."""
+    found = reservation_of_role(disk, key)
+    if found is not None and not key.shares_node(found):
+        raise Taken(f"another node has reserved {disk.path}", hint="this node must unmount the disk")
+    return found
+
+
+def take(disk: Disk, key: Key, access: Access) -> None:
+    """Take a disk of which nothing is in use on this node. Raises PolityError."""
+    reservation_of_role(disk, key)
+    try:
+        disk.register(key.number)
+        shut_out_others(disk, key, access)
+    except PolityError:
+        withdraw(disk, key)
+        raise
+
+
+def is_held(disk: Disk, key: Key) -> bool:
+    """Return whether this node, and no other, can write. Raises Taken, Unfit."""
+    found = reservation_of_node(disk, key)
+    return found is not None and disk.keys() == {found.key} and disk.is_registered(found.key)
+
+
+def take_in_use(disk: Disk, key: Key, access: Access) -> None:
+    """Take a disk under a mount that has had the work lock all along. Raises PolityError."""
+    if found := reservation_of_node(disk, key):
+        key = Key.decode(found.key)  # a pin gives the lock new terms
+    try:
+        if not disk.is_registered(key.number):
+            register_in_use(disk, key, access)
+        shut_out_others(disk, key, access)
+    except PolityError:
+        withdraw(disk, key)
+        raise
+
+
+def register_in_use(disk: Disk, key: Key, access: Access) -> None:
+    access.confirm()
+    reservation_of_node(disk, key)
+    disk.register(key.number)
+    reservation_of_node(disk, key)
+
+
+def shut_out_others(disk: Disk, key: Key, access: Access) -> None:
+    """Take steps 2 to 5."""
+    for _ in range(_ROUNDS):
+        others = confirmed_rivals(disk, key, access)
+        with suppress(Conflict):  # a key has gone meanwhile, perhaps this node's
+            for other in sorted(others):
+                disk.preempt(key.number, other)
+            if disk.reservation() is None:
+                disk.reserve(key.number)
+        if is_exclusive(disk, key):
+            return
+    raise Unfit(
+        f"{disk.path} does not keep the reservation of this node",
+        hint=f"`sg_persist -k {disk.path}` shows whether another machine keeps registering",
+    )
+
+
+def confirmed_rivals(disk: Disk, key: Key, access: Access) -> set[int]:
+    others = disk.keys() - {key.number}
+    access.confirm()
+    return others
+
+
+def is_exclusive(disk: Disk, key: Key) -> bool:
+    """The keys come last: a node that registers later sees this reservation, and withdraws."""
+    return disk.reservation() == Reservation(key.number, has_own_type=True) and disk.keys() == {key.number}
+
+
+def withdraw(disk: Disk, key: Key) -> None:
+    """Remove this node's key, unless the reservation would go with it, and open the disk to all."""
+    with suppress(Unfit):  # the holder's next check removes the key
+        found = disk.reservation()
+        if found is None or found.key != key.number:
+            disk.unregister(key.number)

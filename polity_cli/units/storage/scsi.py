@@ -1,0 +1,246 @@
+"""Sends the commands of SCSI persistent reservations to a disk, over one path or several.
+
+Each path is a registrant of its own. All calls may hang, and raise Unfit.
+"""
+
+import re
+import subprocess
+from contextlib import suppress
+from functools import cached_property
+from typing import NamedTuple
+
+from polity_cli.errors import Unfit
+from polity_cli.system.log import logger
+from polity_cli.units.storage import devices
+
+_TYPE = "--prout-type=5"
+_TYPE_NAME = "Write Exclusive, registrants only"
+# The exit codes of sg3_utils(8).
+_UNSUPPORTED = (5, 9)
+_UNIT_ATTENTION = 6
+_CONFLICT = 24
+_ATTEMPTS = 8
+"""A disk reports each event, such as a reset or a lost key, by failing one command."""
+_HARMLESS_WRITES = (
+    ("", "2a 00 00 00 00 00 00 00 00 00"),  # WRITE of no blocks, which QEMU answers by itself
+    ("", "35 00 00 00 00 00 00 00 00 00"),  # SYNCHRONIZE CACHE
+    ("--send=4 --infile=/dev/zero", "15 10 00 00 04 00"),  # MODE SELECT of no pages
+)
+"""The options of sg_raw, and commands that change nothing, but that a reservation refuses like any write."""
+_PACKAGES = {
+    "sg_persist": "sg3-utils",
+    "sg_raw": "sg3-utils",
+    "mpathpersist": "multipath-tools",
+    "multipathd": "multipath-tools",
+}
+UNREACHABLE_HINT = "check the storage, and this node's connection to it"
+
+
+class Conflict(Unfit):
+    """The disk has refused a command because of its keys or its reservation."""
+
+
+class Unsupported(Unfit):
+    """The disk does not know a command."""
+
+
+class Reservation(NamedTuple):
+    key: int
+    has_own_type: bool
+    """Whether it has the type that polity uses."""
+
+
+class Disk:
+    """A disk with one path."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.path = devices.path_of(name)
+
+    def paths(self) -> list[str]:
+        """Return the paths that are in use. There is at least one."""
+        return [self.path]
+
+    def check_support(self) -> None:
+        if f"{_TYPE_NAME}: 0" in self._capabilities:
+            raise Unfit(f'{self.path} lacks the reservation "{_TYPE_NAME}"', hint=devices.OTHER_FENCES)
+
+    @property
+    def can_persist(self) -> bool:
+        """Whether the disk can keep its keys through a loss of power."""
+        return "(PTPL_C): 1" in self._capabilities
+
+    @cached_property
+    def _capabilities(self) -> str:
+        try:
+            return self._send("--in", "--report-capabilities")
+        except Unsupported:
+            return ""
+
+    def keys(self) -> set[int]:
+        output = self._send("--in", "--read-keys")
+        if "registered reservation key" not in output:
+            raise self._garbled(output)
+        return {int(key, 16) for key in re.findall(r"^\s+(0x[0-9a-f]+)$", output, re.MULTILINE)}
+
+    def reservation(self) -> Reservation | None:
+        output = self._send("--in", "--read-reservation")
+        if found := re.search(r"Key=(0x[0-9a-f]+)", output):
+            return Reservation(int(found[1], 16), _TYPE_NAME in output)
+        if "NO reservation held" not in output:
+            raise self._garbled(output)
+        return None
+
+    def register(self, key: int) -> None:
+        """Give each path this key, and so the right to write, whoever has the reservation."""
+        self._send("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
+
+    def is_registered(self, key: int) -> bool:
+        """Return whether each path has this key. The list of keys also has those of lost sessions."""
+        try:
+            for path in self.paths():
+                self._replace_key(path, key, key)
+        except Conflict:
+            return False
+        return True
+
+    def unregister(self, key: int) -> None:
+        """Remove this key from each path that answers."""
+        for path in self.paths():
+            with suppress(Unfit):
+                self._replace_key(path, key, 0)
+
+    def preempt(self, key: int, other: int) -> None:
+        """Remove another key, take over its reservation, and abort its queued commands if possible."""
+        options = (_TYPE, f"--param-rk={key:#x}", f"--param-sark={other:#x}")
+        try:
+            self._send("--out", "--preempt-abort", *options)
+        except Unsupported:
+            self._send("--out", "--preempt", *options)
+
+    def reserve(self, key: int) -> None:
+        self._send("--out", "--reserve", _TYPE, f"--param-rk={key:#x}")
+
+    def clear(self, key: int) -> None:
+        """Remove the reservation and all keys."""
+        self._send("--out", "--clear", f"--param-rk={key:#x}")
+
+    @property
+    def _persistence(self) -> list[str]:
+        return ["--param-aptpl"] if self.can_persist else []
+
+    def _replace_key(self, path: str, old: int, new: int) -> None:
+        keys = (f"--param-rk={old:#x}", f"--param-sark={new:#x}")
+        _persist(path, "--out", "--register", *keys, *self._persistence)
+
+    def _send(self, *options: str) -> str:
+        """Send a command over the first path that answers."""
+        *others, last = self.paths()
+        for path in others:
+            try:
+                return _persist(path, *options)
+            except (Conflict, Unsupported):
+                raise
+            except Unfit as error:
+                logger.debug("tries the next path, because %s", error)
+        return _persist(last, *options)
+
+    def _garbled(self, output: str) -> Unfit:
+        return Unfit(f"sg_persist has an unknown answer for {self.path}: {output!r}", hint="report this")
+
+
+class MultipathDisk(Disk):
+    """multipathd registers a path that returns, before it uses that, but only if the disk lists the key."""
+
+    def paths(self) -> list[str]:
+        states = self._ask_daemon("show", "paths", "raw", "format", "%d %t")
+        active = re.findall(r"^(\w+) +active", states, re.MULTILINE)
+        paths = [f"/dev/{name}" for name in devices.parts_of(self.name) if name in active]
+        if not paths:
+            raise Unfit(f"{self.path} has no active path", hint=UNREACHABLE_HINT)
+        return paths
+
+    def check_support(self) -> None:
+        if not re.search(r'^\s*reservation_key\s+"?file', self._ask_daemon("show", "config"), re.MULTILINE):
+            raise Unfit(
+                f"multipathd would not register a path of {self.path} that returns",
+                hint="put `reservation_key file` into the section `defaults` of /etc/multipath.conf, and "
+                "run `multipathd reconfigure`",
+            )
+        super().check_support()
+
+    def register(self, key: int) -> None:
+        """Also tell multipathd the key."""
+        options = ("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
+        _output(self.path, run("mpathpersist", *options, self.path))
+
+    def _ask_daemon(self, *words: str) -> str:
+        done = run("multipathd", *words)
+        if done.returncode:
+            raise Unfit(
+                f"multipathd does not answer for {self.path}", hint="see `systemctl status multipathd`"
+            )
+        return done.stdout
+
+
+def disk_named(name: str) -> Disk:
+    """Return the disk with this name of the kernel. Raises Unfit if it is no SCSI disk."""
+    is_multipath = devices.is_multipath(name)
+    parts = devices.parts_of(name) if is_multipath else [name]
+    if not all(part.startswith("sd") for part in parts):
+        raise Unfit(
+            f"--fence disk cannot reserve {devices.path_of(name)}, which is no SCSI disk",
+            hint=f"attach the disk by iSCSI or as a SCSI LUN; or {devices.OTHER_FENCES}",
+        )
+    return MultipathDisk(name) if is_multipath else Disk(name)
+
+
+def refuses_writes(path: str) -> bool:
+    """Return whether a reservation shuts out this path. No data changes in either case."""
+    for options, command in _HARMLESS_WRITES:
+        try:
+            _command(path, "sg_raw", "--readonly", *options.split(), path, *command.split())
+        except Conflict:
+            return True
+        except Unsupported:
+            continue
+    return False
+
+
+def _persist(path: str, *options: str) -> str:
+    # udev probes a disk again whenever a program has had it open for writing.
+    return _command(path, "sg_persist", "--no-inquiry", "--readonly", *options, path)
+
+
+def _command(path: str, *words: str) -> str:
+    for _ in range(_ATTEMPTS):
+        done = run(*words)
+        if done.returncode != _UNIT_ATTENTION:
+            break
+    if done.returncode == _CONFLICT:
+        raise Conflict(
+            f"{path} reports a reservation conflict", hint=f"`sg_persist -k {path}` lists its keys"
+        )
+    if done.returncode in _UNSUPPORTED:
+        raise Unsupported(f"{path} has no persistent reservations", hint=devices.OTHER_FENCES)
+    return _output(path, done)
+
+
+def _output(path: str, done: subprocess.CompletedProcess[str]) -> str:
+    if done.returncode:
+        why = " ".join((done.stderr or done.stdout).split())
+        raise Unfit(f"a command to {path} has failed: {why}", hint=UNREACHABLE_HINT)
+    return done.stdout
+
+
+def run(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run one of the tools. The simulation replaces this function."""
+    words = [devices.program(name, _PACKAGES[name]), *arguments]
+    try:
+        return subprocess.run(
+            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=devices.ANSWER_S
+        )
+    except subprocess.TimeoutExpired:
+        return subprocess.CompletedProcess(words, 1, "", f"no answer within {devices.ANSWER_S:g} s")
+    except OSError as error:
+        return subprocess.CompletedProcess(words, 1, "", str(error))

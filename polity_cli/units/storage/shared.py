@@ -1,0 +1,180 @@
+"""Disks that all nodes reach, and that the holder reserves. The reservation outlasts a stop."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.errors import BadInput, PolityError, StillWorking, Unfit
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.units.definition import Definition
+from polity_cli.units.members.mounts import is_of_the_system, point_of
+from polity_cli.units.storage import devices, reservations, scsi
+from polity_cli.units.storage.interface import Access, Condition, Storage
+from polity_cli.units.storage.reservations import Key, Taken
+from polity_cli.units.storage.scsi import Disk
+from polity_cli.units.tie import Tie
+from polity_cli.wire.ties import Effect, Flaw
+
+_SEARCH_S = 60.0
+"""Between two searches for the disks while all is well. A volume group may grow."""
+_WHOLE_DISK_HINT = f"a reservation covers the whole disk, so give the role its own; or {devices.OTHER_FENCES}"
+_OWN_SESSION_HINT = "give each node an initiator name, and a session with the storage, of its own"
+
+
+class SharedDisks(Storage):
+    def __init__(self, definition: Definition) -> None:
+        self._definition = definition
+        self._role_key = Key.of(definition.role)
+        self._sources: list[str] = []
+        self._disks: list[Disk] = []
+        self._next_search = Deadline(0)
+
+    # For commands and the inspection
+
+    def admit(self, node: str) -> list[str]:
+        disks = self._search()
+        for flaw in self._other_uses(disks):
+            raise BadInput(flaw.text, hint=flaw.hint)
+        key = Key.of(self._definition.role, node)
+        for disk in disks:
+            found = reservations.reservation_of_role(disk, key)
+            disk.check_support()
+            if found and not key.shares_node(found) and disk.is_registered(found.key):
+                raise Unfit(f"{disk.path} cannot tell this node from the holder", hint=_OWN_SESSION_HINT)
+        return [
+            f"{disk.path} forgets its reservation when the storage restarts. Any node can then write to it, "
+            f"until the holder reserves it again, about {self.check_s:g} s later"
+            for disk in disks
+            if not disk.can_persist
+        ]
+
+    def flaws(self) -> Iterator[Flaw]:
+        try:
+            disks = self._search()
+        except Unfit:  # the supervisor's checks report that, and sooner see its end
+            return
+        yield from self._other_uses(disks)
+
+    def prove_refusal(self, node: str) -> list[str]:
+        seen = []
+        for disk in self._search():
+            found = reservations.reservation_of_role(disk, self._role_key)
+            if found and Key.of(self._definition.role, node).shares_node(found):
+                raise StillWorking(
+                    f"nothing was tried: {node} was the last to hold {self._definition.role}",
+                    hint="run this while another node holds the role",
+                )
+            if found is None:
+                raise Unfit(
+                    f"{disk.path} has no reservation, so any node can write to it",
+                    hint="check that the holder has --fence disk, and the same disk",
+                )
+            paths = disk.paths()
+            for path in paths:
+                if not scsi.refuses_writes(path):
+                    raise Unfit(f"{path} is reserved, but does not refuse {node}", hint=_OWN_SESSION_HINT)
+            over = "" if paths == [disk.path] else f", over {', '.join(paths)}"
+            seen.append(f"{disk.path} refuses writes from {node}{over}")
+        return seen
+
+    def is_fenced(self) -> bool:
+        return any(map(self._is_reserved, self._search()))
+
+    def unfence(self, session: Session) -> None:
+        key = Key.of(self._definition.role, session.node)
+        for disk in filter(self._is_reserved, self._search()):
+            disk.register(key.number)
+            disk.clear(key.number)
+
+    def _is_reserved(self, disk: Disk) -> bool:
+        found = disk.reservation()
+        return found is not None and self._role_key.shares_role(found)
+
+    def _other_uses(self, disks: list[Disk]) -> Iterator[Flaw]:
+        """Yield what else on this node would lose these disks whenever another node holds the role."""
+        points = {point_of(unit) for unit in self._definition.mounts}
+        own = {devices.kernel_name(source) for source in self._sources}
+        roles = _roles_by_disk(but=self._definition.role)
+        for disk in disks:
+            users = [f"the role {roles[disk.name]}"] if disk.name in roles else []
+            for device, point in devices.uses_of(disk.name):
+                if is_of_the_system(point) or not (device in own or point in points):
+                    users.append(point)
+            if users:
+                yield Flaw(Effect.DOUBTFUL, f"{users[0]} is on {disk.path} too", _WHOLE_DISK_HINT)
+
+    # For the supervisor
+
+    def check_standby(self, client: Client) -> Condition:
+        try:
+            if not self._next_search.left_s():
+                for disk in self._search():
+                    disk.check_support()
+            for disk in self._disks:
+                reservations.reservation_of_role(disk, self._role_key)
+        except Unfit:
+            self._next_search = Deadline(0)
+            raise
+        return Condition()
+
+    def take(self, access: Access, *, is_in_use: bool) -> None:
+        take = reservations.take_in_use if is_in_use else reservations.take
+        for disk in self._search():
+            take(disk, self._key(access), access)
+            logger.info("%s has reserved %s", access.node, disk.path)
+
+    def check_holder(self, access: Access) -> Condition:
+        key = self._key(access)
+        with suppress(Unfit):
+            if self._next_search.left_s() and all(reservations.is_held(disk, key) for disk in self._disks):
+                return Condition()
+        try:
+            disks = self._search(is_mounted=True)  # another disk may have got the name of a lost one
+            lost = [disk for disk in disks if not reservations.is_held(disk, key)]
+        except Taken:
+            raise
+        except (Unfit, OSError) as error:
+            text = f"polity cannot check the reservation: {error}"
+            return Condition((Flaw(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
+        return Condition(tuple(flaw for disk in lost for flaw in self._take_again(disk, access)))
+
+    def _take_again(self, disk: Disk, access: Access) -> Iterator[Flaw]:
+        try:
+            reservations.take_in_use(disk, self._key(access), access)
+        except Taken:
+            raise
+        except PolityError as error:
+            text = f"{disk.path} is no longer reserved for this node alone: {error}"
+            yield Flaw(Effect.UNGUARDED, text, "polity keeps trying, which needs the disk and a quorum")
+        else:
+            logger.warning("the keys of %s had changed, and %s has reserved it again", disk.path, access.node)
+
+    def _key(self, access: Access) -> Key:
+        return Key.of(self._definition.role, access.node, access.term)
+
+    def _search(self, *, is_mounted: bool = False) -> list[Disk]:
+        """Find the disks anew. An edit of fstab does not change what `is_mounted`."""
+        self._next_search = Deadline(0)
+        if not (is_mounted and self._sources):
+            self._sources = devices.sources_of(self._definition)
+        names = devices.disks_below(self._definition, self._sources)
+        if not names:
+            raise Unfit(
+                f"--fence disk finds no disk below {self._definition.text}", hint=devices.OTHER_FENCES
+            )
+        self._disks = [scsi.disk_named(name) for name in names]
+        self._next_search = Deadline(_SEARCH_S)
+        return self._disks
+
+
+def _roles_by_disk(*, but: str) -> dict[str, str]:
+    """Return the other roles of this node, by the kernel's names of their disks."""
+    roles = {}
+    for other in (tie.definition() for tie in Tie.all()):
+        if other.role != but:
+            with suppress(Unfit):
+                for name in devices.disks_below(other, devices.sources_of(other)):
+                    roles[name] = other.role
+    return roles
