@@ -90,7 +90,7 @@ def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:
     if definition.fence == Fence.DISK:
         yield from storage_of(definition).flaws()
         return
-    with suppress(Unfit):  # most disks cannot fence
+    with suppress(Unfit, OSError):  # most disks cannot fence
         if definition.mounts and storage_of(definition).is_fenced():
             text = "--fence disk is in force on the disk, which may refuse this node with its other fence"
             hint = "give the same `polity service add` on each node, while all nodes answer"

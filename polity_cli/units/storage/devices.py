@@ -15,7 +15,6 @@ from polity_cli.units.members.disks import LUKS, LVM, Layer
 from polity_cli.units.members.mounts import point_of
 
 SYS = "/sys"
-DEV = "/dev"
 ANSWER_S = 10.0
 """How long a program may wait for a disk."""
 OTHER_FENCES = "use --fence manual, or --fence watchdog on a machine that is never paused"
@@ -147,7 +146,7 @@ def kernel_name(path: str) -> str:
     """Return a name such as sda1 or dm-3; "" if the path leads to no block device."""
     if not path.startswith("/dev/"):
         return ""
-    name = os.path.basename(os.path.realpath(DEV + path.removeprefix("/dev")))
+    name = os.path.basename(os.path.realpath(path))
     return name if os.path.exists(_folder(name)) else ""
 
 

@@ -2,11 +2,12 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, PolityError, StillWorking, Unfit
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.mounts import is_of_the_system, point_of
@@ -29,7 +30,7 @@ class SharedDisks(Storage):
         self._role_key = Key.of(definition.role)
         self._sources: list[str] = []
         self._disks: list[Disk] = []
-        self._next_search = Deadline(0)
+        self._search_at_s = -inf
 
     # For commands and the inspection
 
@@ -109,13 +110,13 @@ class SharedDisks(Storage):
 
     def check_standby(self, client: Client) -> Condition:
         try:
-            if not self._next_search.left_s():
+            if boottime_s() >= self._search_at_s:
                 for disk in self._search():
                     disk.check_support()
             for disk in self._disks:
                 reservations.reservation_of_role(disk, self._role_key)
         except Unfit:
-            self._next_search = Deadline(0)
+            self._search_at_s = -inf
             raise
         return Condition()
 
@@ -127,8 +128,9 @@ class SharedDisks(Storage):
 
     def check_holder(self, access: Access) -> Condition:
         key = self._key(access)
+        is_recent = boottime_s() < self._search_at_s
         with suppress(Unfit):
-            if self._next_search.left_s() and all(reservations.is_held(disk, key) for disk in self._disks):
+            if is_recent and all(reservations.is_held(disk, key) for disk in self._disks):
                 return Condition()
         try:
             disks = self._search(is_mounted=True)  # another disk may have got the name of a lost one
@@ -156,7 +158,7 @@ class SharedDisks(Storage):
 
     def _search(self, *, is_mounted: bool = False) -> list[Disk]:
         """Find the disks anew. An edit of fstab does not change what `is_mounted`."""
-        self._next_search = Deadline(0)
+        self._search_at_s = -inf
         if not (is_mounted and self._sources):
             self._sources = devices.sources_of(self._definition)
         names = devices.disks_below(self._definition, self._sources)
@@ -165,7 +167,7 @@ class SharedDisks(Storage):
                 f"--fence disk finds no disk below {self._definition.text}", hint=devices.OTHER_FENCES
             )
         self._disks = [scsi.disk_named(name) for name in names]
-        self._next_search = Deadline(_SEARCH_S)
+        self._search_at_s = boottime_s() + _SEARCH_S
         return self._disks
 
 
