@@ -1,10 +1,12 @@
 """Runs inside each machine, and answers the trial on a second network card, which is never cut.
 
-A request is a line of JSON: a script for root's shell, or null to ask what work is on the machine. That
-answer comes from the kernel, so it does not depend on what polity or systemd believe.
+A request is a line of JSON: a script for root's shell, the path and size of a file that follows, or null
+to ask what work is on the machine. That answer comes from the kernel, so it does not depend on what polity or
+systemd believe.
 """
 
 import json
+import os
 import socketserver
 import subprocess
 from pathlib import Path
@@ -17,7 +19,7 @@ WEB_PORT = 8080
 def look() -> dict[str, object]:
     sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
     present = {
-        "disk": any(Path(f"/sys/fs/ext4/{name}").exists() for name in ("vdb", "dm-0")),  # in any namespace
+        "disk": bool(set(os.listdir("/sys/fs/ext4")) - {"features", "vda"}),  # in any namespace
         "volume": any(Path("/sys/block/vdb/holders").iterdir()),
         "address": FLOATING in Path("/proc/net/fib_trie").read_text().split(),
         "container": any(row[1] == f"00000000:{WEB_PORT:04X}" for row in sockets),
@@ -35,8 +37,15 @@ def run(script: str) -> dict[str, object]:
 
 class Handler(socketserver.StreamRequestHandler):
     def handle(self) -> None:
-        script = json.loads(self.rfile.readline())
-        self.wfile.write(json.dumps(look() if script is None else run(script)).encode() + b"\n")
+        answer: dict[str, object] = {}
+        match json.loads(self.rfile.readline()):
+            case None:
+                answer = look()
+            case [path, size]:
+                Path("/root", path).write_bytes(self.rfile.read(size))
+            case script:
+                answer = run(script)
+        self.wfile.write(json.dumps(answer).encode() + b"\n")
 
 
 if __name__ == "__main__":

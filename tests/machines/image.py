@@ -5,20 +5,30 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.machines import guest
 from tests.samples.package import run
 
 PACKAGES = (
-    "linux-image-amd64,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"
+    "linux-image-amd64,tiny-initramfs,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"
     "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,"
-    "postgresql,podman,crun,docker.io,apparmor,busybox-static"
+    "postgresql,podman,crun,docker.io,docker-compose,apparmor,busybox-static,"
+    "open-iscsi,multipath-tools,sg3-utils,cryptsetup-bin,fdisk,mdadm,drbd-utils,nfs-kernel-server"
 )
+CARDS = range(4)
+"""Card 0 is the cluster's, card 1 the trial's, and cards 2 and 3 are for storage."""
+
+_BOOT_MODULES = "virtio_pci,virtio_blk,virtio_net,virtio_rng,qemu_fw_cfg,crc32c_generic,ext4"
+_NOT_AT_BOOT = (
+    "iscsid open-iscsi multipathd multipathd.socket lvm2-monitor blk-availability "
+    "nfs-client.target rpcbind.socket apparmor systemd-pstore"
+)
+_IDLE_GENERATORS = "debug getty gpt-auto hibernate-resume integritysetup rc-local system-update veritysetup"
 
 # Without default dependencies, the guest also answers during most of a boot and of a shutdown.
+# QEMU hands over its program, so a change of that needs no new image.
 _GUEST_UNIT = """[Unit]
 DefaultDependencies=no
 [Service]
-ExecStart=python3 -IS /opt/guest.py
+ExecStart=python3 -IS /sys/firmware/qemu_fw_cfg/by_name/opt/guest.py/raw
 [Install]
 WantedBy=sysinit.target
 """
@@ -29,14 +39,14 @@ def mac(card: int, number: int) -> str:
 
 
 def address(card: int, number: int) -> str:
-    """Card 0 is the cluster's, and card 1 the trial's."""
     return f"10.0.{card}.{number}"
 
 
 def build(folder: Path) -> None:
     root = folder / "root"
     shutil.rmtree(root, ignore_errors=True)
-    run("unshare", "--mount", "mmdebstrap", "--variant=apt", f"--include={PACKAGES}", "bookworm", root)
+    bootstrap = f"env INITRD=No unshare --mount mmdebstrap --variant=apt --include={PACKAGES} bookworm"
+    run(*bootstrap.split(), root)
     _configure(root)
     _pack(root, folder)
     shutil.rmtree(root)
@@ -48,24 +58,30 @@ def _configure(root: Path) -> None:
     (root / "etc/machine-id").write_text("")
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n10.0.0.1 db1\n10.0.0.2 db2\n")
     for number in (1, 2):
-        for card in (0, 1):
+        for card in CARDS:
             (root / f"etc/systemd/network/db{number}-{card}.network").write_text(
                 f"[Match]\nMACAddress={mac(card, number)}\n"
                 f"[Network]\nAddress={address(card, number)}/24\nLinkLocalAddressing=no\n"
             )
     # Debian takes the next port if the building machine has a server on the usual one.
     run("sed", "-i", "s/^port = .*/port = 5432/", root / "etc/postgresql/15/main/postgresql.conf")
-    shutil.copy(guest.__file__, root / "opt/guest.py")
+    (root / "etc/dpkg/dpkg.cfg.d/quick").write_text("force-unsafe-io\n")
     units = root / "etc/systemd/system"
     (units / "guest.service").write_text(_GUEST_UNIT)
     for target in ("default", "multi-user", "timers"):  # each service slows down each boot
         shutil.rmtree(units / f"{target}.target.wants", ignore_errors=True)
-    run("systemctl", f"--root={root}", "enable", "guest", "systemd-networkd", "postgresql")
+    run("systemctl", f"--root={root}", "enable", "guest", "systemd-networkd")
+    run("systemctl", f"--root={root}", "disable", *_NOT_AT_BOOT.split())
     run("systemctl", f"--root={root}", "mask", "getty.target", "modprobe@drm")
+    for name in _IDLE_GENERATORS.split():  # each reload runs them
+        (root / f"usr/lib/systemd/system-generators/systemd-{name}-generator").unlink()
 
 
 def _pack(root: Path, folder: Path) -> None:
+    version = max(root.glob("lib/modules/*")).name
+    make_initrd = f"mktirfs -o /boot/initrd.img-{version} -m no -M no --include-modules={_BOOT_MODULES}"
+    run("chroot", root, *make_initrd.split(), version)
     for name in ("vmlinuz", "initrd.img"):
-        shutil.copy(max(root.glob(f"boot/{name}-*")), folder / name)
+        shutil.copy(root / f"boot/{name}-{version}", folder / name)
     run("mkfs.ext4", "-qF", "-d", root, folder / "system.part", "4G")
     (folder / "system.part").rename(folder / "system")

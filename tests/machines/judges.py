@@ -12,7 +12,7 @@ from tests.samples.package import run
 
 _SERVER = (
     f"host={FLOATING} dbname=postgres user=shop password=shop sslmode=disable "
-    "connect_timeout=5 tcp_user_timeout=3000 keepalives_idle=1 keepalives_interval=1"
+    "connect_timeout=30 tcp_user_timeout=10000 keepalives_idle=1 keepalives_interval=1"
 )
 
 
@@ -34,7 +34,7 @@ class Lookout:
 
     def _watch(self) -> None:
         latest: deque[set[str]] = deque([set()], maxlen=3)
-        while not self._closed.wait(0.3):
+        while not self._closed.wait(1):
             for machine in self._site.machines:
                 work = self._look_at(machine)
                 if work != self.work[machine]:
@@ -55,7 +55,7 @@ class Lookout:
 
 
 class Client:
-    """Commits four rows a second through the floating address, and keeps the keys that were confirmed."""
+    """Commits two rows a second through the floating address, and keeps the keys that were confirmed."""
 
     def __init__(self, site: Site, holder: Machine) -> None:
         self._site = site
@@ -65,10 +65,10 @@ class Client:
             "CREATE USER shop PASSWORD 'shop'; CREATE TABLE orders (key uuid DEFAULT gen_random_uuid());"
             "GRANT ALL ON orders TO shop",
         )
-        insert = r"INSERT INTO orders DEFAULT VALUES RETURNING key \watch 0.25"
+        insert = r"INSERT INTO orders DEFAULT VALUES RETURNING key \watch 0.5"
         (site.folder / "client").unlink(missing_ok=True)
         self._process = site.spawn(
-            "client", "bash", "-c", f"while sleep 1; do psql -XqAt '{_SERVER}' <<<'{insert}'; done"
+            "client", "bash", "-c", f"while sleep 3; do psql -XqAt '{_SERVER}' <<<'{insert}'; done"
         )
 
     def close(self) -> None:

@@ -1,11 +1,11 @@
 """Two emulated machines with one shared disk, db1 and db2, in a network namespace.
 
 The only voter, db3, runs in that namespace without emulation: two cores do not carry three emulated voters.
+In a machine, /dev/vdb is the shared disk, and /dev/vdc an empty disk of its own.
 """
 
 from __future__ import annotations
 
-import base64
 import json
 import socket
 import subprocess
@@ -21,15 +21,22 @@ from tests.machines import guest, image
 from tests.netns.namespace import ENV, Namespace
 from tests.samples.package import run
 
-PATIENCE_S = 300
+PATIENCE_S = 600
+
+# Most of these spare the emulator work. With fixed addresses, it need not translate each program anew.
+_KERNEL_OPTIONS = (
+    "root=/dev/vda rootfstype=ext4 rw quiet console=ttyS0 mitigations=off norandmaps init_on_alloc=0 "
+    "cryptomgr.notests audit=0 no_timer_check tsc=reliable rootflags=noinit_itable "
+    "modprobe.blacklist=ahci,ata_generic,ata_piix,evdev,floppy,i2c_i801,i2c_piix4,kvm_amd,pcspkr,psmouse"
+)
 
 
-def until(condition: Callable[[], Any], what: str) -> Any:
+def until(condition: Callable[[], Any], what: str, every_s: float = 1) -> Any:
     """Returns the first true value. Asks seldom, since each question takes time from the machines."""
     deadline = time.monotonic() + PATIENCE_S
     while not (value := condition()):
         assert time.monotonic() < deadline, f"waited {PATIENCE_S} s for {what}"
-        time.sleep(1)
+        time.sleep(every_s)
     return value
 
 
@@ -39,9 +46,13 @@ class Machine:
         self._site, self._number = site, number
         self._disk = site.folder / f"{self.name}.qcow2"
         self._console = site.folder / f"{self.name}.console"
+        self._monitor = site.folder / f"{self.name}.monitor"
+        self.own_disk = site.folder / f"{self.name}.own"
+        run("truncate", "--size=300M", self.own_disk)
+        self.is_paused = False
         self._qemu: subprocess.Popen[str] | None = None
         run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", site.image / "system", self._disk)
-        for card in (0, 1):
+        for card in image.CARDS:
             tap = f"{self.name}-{card}"
             site.network.ip(f"tuntap add {tap} mode tap", f"link set {tap} master switch{card} up")
 
@@ -63,18 +74,22 @@ class Machine:
             ("-m", "1G"),
             ("-display", "none"),
             ("-serial", f"file:{self._console}"),
+            ("-qmp", f"unix:{self._monitor},server=on,wait=off"),
+            ("-fw_cfg", f"name=opt/guest.py,file={guest.__file__}"),
             ("-kernel", f"{site.image}/vmlinuz"),
             ("-initrd", f"{site.image}/initrd.img"),
-            ("-append", f"root=/dev/vda rw quiet console=ttyS0 mitigations=off systemd.hostname={self.name}"),
+            ("-append", f"{_KERNEL_OPTIONS} systemd.hostname={self.name}"),
             # The host's cache plays the disk: it survives a pulled plug, which the machine's cache does not.
             ("-drive", f"id=system,if=none,cache=unsafe,file={self._disk}"),
             ("-drive", f"id=shared,if=none,cache=unsafe,format=raw,file={site.shared}"),
+            ("-drive", f"id=own,if=none,cache=unsafe,format=raw,file={self.own_disk}"),
             ("-device", "virtio-blk,drive=system"),
             ("-device", "virtio-blk,drive=shared,serial=shared,share-rw=on"),
+            ("-device", "virtio-blk,drive=own,serial=own"),
             ("-device", "virtio-rng"),
             ("-device", "i6300esb"),
         ]
-        for card in (0, 1):
+        for card in image.CARDS:
             options += [
                 ("-netdev", f"tap,id=card{card},ifname={self.name}-{card},script=no,downscript=no"),
                 ("-device", f"virtio-net,netdev=card{card},mac={image.mac(card, self._number)},romfile="),
@@ -88,14 +103,38 @@ class Machine:
 
     def pull_plug(self) -> None:
         qemu, self._qemu = self._qemu, None
+        self.is_paused = False
         if qemu is not None:
             self._site.children.end(qemu)
 
-    def cut_cable(self) -> None:
-        self._site.network.ip(f"link set {self.name}-0 nomaster")
+    def pause(self) -> None:
+        """Stops the machine with its clocks and its watchdog, as a hypervisor does for a snapshot."""
+        self.is_paused = True
+        self._tell_qemu("stop")
 
-    def mend_cable(self) -> None:
-        self._site.network.ip(f"link set {self.name}-0 master switch0")
+    def resume(self) -> None:
+        self._tell_qemu("cont")
+        self.is_paused = False
+
+    def _tell_qemu(self, command: str) -> None:
+        with socket.socket(socket.AF_UNIX) as monitor, monitor.makefile() as lines:
+            monitor.settimeout(PATIENCE_S)
+            monitor.connect(str(self._monitor))
+            for name in ("qmp_capabilities", command):
+                monitor.sendall(json.dumps({"execute": name}).encode())
+                while "return" not in (answer := json.loads(lines.readline())):
+                    assert "error" not in answer, answer
+        self._site.note(f"QEMU of {self.name}: {command}")
+
+    def cut_cable(self, card: int = 0) -> None:
+        self._site.network.ip(f"link set {self.name}-{card} nomaster")
+
+    def mend_cable(self, card: int = 0) -> None:
+        self._site.network.ip(f"link set {self.name}-{card} master switch{card}")
+
+    def install(self, package: Path) -> None:
+        self.write("polity.deb", package.read_bytes())
+        self.do("dpkg -i polity.deb; sync")
 
     def do(self, script: str) -> str:
         """Runs a script as root. It must succeed; returns its output."""
@@ -106,23 +145,20 @@ class Machine:
         return answer["output"]
 
     def write(self, path: str, content: bytes) -> None:
-        step = 90_000  # Linux limits an argument to 128 KiB
-        for start in range(0, len(content), step):
-            part = base64.b64encode(content[start : start + step]).decode()
-            self.do(f"base64 -d {'>>' if start else '>'}{path} <<<{part}")
+        self._ask([path, len(content)], PATIENCE_S, content)
 
     def look(self) -> dict[str, Any] | None:
         """What `guest.look` sees, or None without an answer."""
         try:
-            return self._ask(None, 2) if self.is_on else None
+            return self._ask(None, 2) if self.is_on and not self.is_paused else None
         except OSError:
             return None
 
-    def _ask(self, script: str | None, timeout_s: float) -> dict[str, Any]:
+    def _ask(self, request: object, timeout_s: float, content: bytes = b"") -> dict[str, Any]:
         with self._site.network.inside():
             connection = socket.create_connection((image.address(1, self._number), guest.PORT), timeout_s)
         with connection, connection.makefile() as lines:
-            connection.sendall(json.dumps(script).encode() + b"\n")
+            connection.sendall(json.dumps(request).encode() + b"\n" + content)
             line = lines.readline()
         if not line.endswith("\n"):
             raise ConnectionError(f"{self.name} did not answer")
@@ -141,7 +177,7 @@ class Site:
         self._polity = str(Path(sys.executable).with_name("polity"))
         self.network = Namespace(children)
         self.network.ip("link set lo up")
-        for card in (0, 1):
+        for card in image.CARDS:
             self.network.ip(
                 f"link add switch{card} address {image.mac(card, 3)} up type bridge",
                 f"address add {image.address(card, 3)}/24 dev switch{card}",
@@ -158,9 +194,8 @@ class Site:
 
         def join(machine: Machine) -> None:
             machine.switch_on()
-            machine.write("polity.deb", package.read_bytes())
-            machine.do("dpkg -i polity.deb")
-            machine.do(f"echo {key} | polity join 10.0.0.3 --no-vote --timeout 250")
+            machine.install(package)
+            machine.do(f"echo {key} | polity join 10.0.0.3 --no-vote --timeout 500; sync")
 
         self.on_both(join)
 

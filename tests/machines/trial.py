@@ -36,6 +36,9 @@ class Trial:
         self._began = 0.0
         self._seen: list[str] = []
 
+    def set_up(self) -> None:
+        raise NotImplementedError
+
     def section(self, heading: str) -> str:
         return recipe_pages.text(self.page).partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
@@ -68,15 +71,21 @@ class Trial:
         return ", ".join(self._seen)
 
     def settle(self) -> None:
-        """Waits until one machine works, and the other stands by with its watchdog disarmed."""
+        """Waits until one machine works, and the other stands by."""
 
         def is_settled() -> bool:
+            if not any(map(self.has_work, self.site.machines)):
+                return False
             who = json.loads(self.site.try_polity(f"who {self.role} --json").stdout)
             self.standby, self.holder = sorted(self.site.machines, key=self.has_work)
             as_seen = (who.get("holder"), who.get("waiting")) == (self.holder.name, [self.standby.name])
             return as_seen and self.has_work(self.holder)
 
-        self.wait(is_settled, "a holder and a standby")
+        self.wait(is_settled, "a holder and a standby", every_s=3)
+        self.check_fence()
+
+    def check_fence(self) -> None:
+        """Checks that only the holder has armed its watchdog. A trial of another fence overrides this."""
         armed = self.armed_devices(self.holder)
         assert armed in (["i6300ESB timer"], ["Software Watchdog"]), f"the holder has armed {armed}"
         assert not self.armed_devices(self.standby), "the standby's watchdog is armed"
@@ -101,12 +110,12 @@ class Trial:
     def start_clock(self) -> None:
         self._began = time.monotonic()
 
-    def wait(self, condition: Callable[[], object], what: str) -> None:
+    def wait(self, condition: Callable[[], object], what: str, every_s: float = 1) -> None:
         def holds() -> object:
             self.check()
             return condition()
 
-        until(holds, what)
+        until(holds, what, every_s)
 
     def watch(self, seconds: float) -> None:
         end = time.monotonic() + seconds
@@ -151,9 +160,12 @@ class Trial:
 
 class PostgreSQL(Trial):
     page, role, unit, work = "postgresql", "db", "postgresql@15-main", "disk"
+    starts_at_boot = True
+    """As Debian's package has it, and the image has not."""
 
     def set_up(self) -> None:
         for machine in self.site.machines:
+            machine.do(f"systemctl {'enable' if self.starts_at_boot else 'disable'} --no-reload postgresql")
             self.follow("Check the watchdog", machine)
             self.follow("Set it up", machine)
         super().settle()
@@ -181,6 +193,8 @@ class PostgreSQL(Trial):
 class LVM(PostgreSQL):
     """The same recipe on a logical volume, with the manual's sample as its first member."""
 
+    starts_at_boot = False
+
     def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
         # Under emulation, the three stops need up to 20 s, and a node without a quorum has 0.3 of its lease.
         super().__init__(site, lookout, 3 * lease_s // 2)
@@ -189,8 +203,7 @@ class LVM(PostgreSQL):
         for machine in self.site.machines:
             machine.do(
                 """cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15
-                install -m 644 /usr/share/polity/docs/samples/volume-group@.service /etc/systemd/system/
-                systemctl disable postgresql"""
+                cp /usr/share/polity/docs/samples/volume-group@.service /etc/systemd/system/"""
             )
         self.site.machines[0].do(
             """wipefs --all /dev/vdb; vgcreate shared /dev/vdb; vgchange --setautoactivation n shared

@@ -1,0 +1,24 @@
+"""Lists the trials. Each module of events has a table `EVENTS`, from a subclass of `Trial` to its events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from tests.machines import events
+
+_TABLES: list[dict[Any, Any]] = [
+    events.EVENTS,
+]
+
+NAMES = {
+    f"{recipe.__name__.lower()}/{event.__name__.replace('_', '-')}": (recipe, event)
+    for table in _TABLES
+    for recipe, its_events in table.items()
+    for event in its_events
+}
+
+
+def matching(words: Sequence[str]) -> list[str]:
+    """Returns the names that equal a word, or have one as their half."""
+    return [name for name in NAMES if {name, *name.split("/")}.intersection(words)]
