@@ -21,6 +21,7 @@ _NOT_AT_BOOT = (
     "iscsid open-iscsi multipathd multipathd.socket lvm2-monitor blk-availability "
     "nfs-client.target rpcbind.socket apparmor systemd-pstore"
 )
+_MASKED = "getty.target modprobe@.service systemd-binfmt.service systemd-random-seed.service"
 _IDLE_GENERATORS = "debug getty gpt-auto hibernate-resume integritysetup rc-local system-update veritysetup"
 
 # Without default dependencies, the guest also answers during most of a boot and of a shutdown.
@@ -31,6 +32,18 @@ DefaultDependencies=no
 ExecStart=python3 -IS /sys/firmware/qemu_fw_cfg/by_name/opt/guest.py/raw
 [Install]
 WantedBy=sysinit.target
+"""
+
+# udev would spend half of the boot on all other devices.
+_TRIGGER_UNIT = """[Unit]
+DefaultDependencies=no
+Wants=systemd-udevd.service
+After=systemd-udevd-kernel.socket
+Before=sysinit.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=udevadm trigger --action=add -s pci -s block -s net
 """
 
 
@@ -68,11 +81,12 @@ def _configure(root: Path) -> None:
     (root / "etc/dpkg/dpkg.cfg.d/quick").write_text("force-unsafe-io\n")
     units = root / "etc/systemd/system"
     (units / "guest.service").write_text(_GUEST_UNIT)
+    (units / "systemd-udev-trigger.service").write_text(_TRIGGER_UNIT)
     for target in ("default", "multi-user", "timers"):  # each service slows down each boot
         shutil.rmtree(units / f"{target}.target.wants", ignore_errors=True)
     run("systemctl", f"--root={root}", "enable", "guest", "systemd-networkd")
     run("systemctl", f"--root={root}", "disable", *_NOT_AT_BOOT.split())
-    run("systemctl", f"--root={root}", "mask", "getty.target", "modprobe@drm")
+    run("systemctl", f"--root={root}", "mask", *_MASKED.split())
     for name in _IDLE_GENERATORS.split():  # each reload runs them
         (root / f"usr/lib/systemd/system-generators/systemd-{name}-generator").unlink()
 

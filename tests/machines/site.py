@@ -26,8 +26,8 @@ PATIENCE_S = 600
 # Most of these spare the emulator work. With fixed addresses, it need not translate each program anew.
 _KERNEL_OPTIONS = (
     "root=/dev/vda rootfstype=ext4 rw quiet console=ttyS0 mitigations=off norandmaps init_on_alloc=0 "
-    "cryptomgr.notests audit=0 no_timer_check tsc=reliable rootflags=noinit_itable "
-    "modprobe.blacklist=ahci,ata_generic,ata_piix,evdev,floppy,i2c_i801,i2c_piix4,kvm_amd,pcspkr,psmouse"
+    "cryptomgr.notests audit=0 no_timer_check tsc=reliable rootflags=noinit_itable net.ifnames=0 "
+    "modprobe.blacklist=ahci,ata_generic,ata_piix,cfg80211,drbd,i2c_i801,i2c_piix4"
 )
 
 
