@@ -58,6 +58,7 @@ def all_bugs() -> dict[str, Bug]:
         "running_work",
         "ties",
         "members",
+        "reservations",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

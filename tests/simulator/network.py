@@ -192,6 +192,12 @@ class SimNet:
             for act, of in waiting:
                 self.call_at(self.now_s, act, of, node=node)
 
+    def take_events(self, node: str) -> list[tuple[float, Callable[[Any], None], Any]]:
+        """Remove the future events of a node whose clock stops. Returns their arguments for `call_at`."""
+        events = sorted(self._queue)
+        self._queue = [event for event in events if event[2] != node]
+        return [(at_s, act, of) for at_s, _, owner, act, of in events if owner == node]
+
     # Agents.
 
     def start_agent(self, node: str) -> None:

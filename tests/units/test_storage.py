@@ -1,0 +1,193 @@
+"""The search for the disks of `--fence disk`, and what the commands do to them."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.errors import BadInput, NoQuorum, StillWorking, Unfit
+from polity_cli.system import systemd
+from polity_cli.system.stop import Stop
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import disks, mount_table
+from polity_cli.units.setup import disk_fence
+from polity_cli.units.storage import devices, scsi
+from polity_cli.units.storage.interface import Access
+from polity_cli.units.storage.shared import SharedDisks
+from polity_cli.units.tie import Tie
+from polity_cli.wire.report import NodeReport, WorkReport
+from polity_cli.wire.ties import Effect
+from tests.simulator.scsi import Target
+
+DB = Definition("db", ("srv.mount", "db.service"), fence="disk")
+NO_QUORUM = Mock(side_effect=NoQuorum("no answer"))
+
+
+@pytest.fixture
+def block_devices(tmp_path, monkeypatch):
+    """sda has two partitions, and dm-1 is LUKS on the multipath of sdb and sdc. No volume group is active."""
+    files = {
+        "sda/sda1/partition": "1",
+        "sda/sda2/partition": "2",
+        "sdb/holders/dm-0": "",
+        "sdc/holders/dm-0": "",
+        "dm-0/dm/uuid": "mpath-36",
+        "dm-0/slaves/sdb": "",
+        "dm-0/slaves/sdc": "",
+        "dm-1/dm/uuid": "CRYPT-LUKS2",
+        "dm-1/slaves/dm-0": "",
+    }
+    block = tmp_path / "class/block"
+    for path, text in files.items():
+        (block / path).parent.mkdir(parents=True, exist_ok=True)
+        (block / path).write_text(text)
+    for name in ("sda1", "sda2"):
+        (block / name).symlink_to(f"sda/{name}")
+    answers = {
+        "--select=vg_name=shared": "  /dev/sda2\n  /dev/dm-0\n",
+        "--select=vg_name=partial": "  /dev/sda2\n  [unknown]\n",
+        "LABEL=vault": "/dev/sdb\n",
+    }
+    monkeypatch.setattr(devices, "SYS", str(tmp_path))
+    monkeypatch.setattr(devices, "program", lambda name, package: name)
+    monkeypatch.setattr(systemd, "run", lambda *words, **_: answers.get(words[-1], ""))
+    monkeypatch.setattr(disks, "source_of", {"srv.mount": "/dev/sda2", "mail.mount": "/dev/sda1"}.get)
+    monkeypatch.setattr(Tie, "all", list)
+
+
+def _below(source, *layers):
+    units = (*(f"{layer}.service" for layer in layers), *DB.units)
+    return devices.disks_below(DB._replace(units=units), [source])
+
+
+@pytest.mark.usefixtures("block_devices")
+def test_the_disks_are_found_below_active_and_inactive_layers():
+    assert _below("/dev/sda2") == ["sda"]
+    assert _below("/dev/dm-1") == ["dm-0"]
+    assert _below("/dev/mapper/shared-data") == ["dm-0", "sda"]
+    assert _below("/dev/disk/by-uuid/1", "volume-group@shared", "luks-volume@inner") == ["dm-0", "sda"]
+    assert _below("/dev/inner/data", "luks-volume@vault", "volume-group@inner") == ["dm-0"]
+
+
+@pytest.mark.usefixtures("block_devices")
+@pytest.mark.parametrize(
+    "line", [["/dev/sdx", "volume-group@shared"], ["/dev/partial/data"], ["/dev/sda", "luks-volume@lost"]]
+)
+def test_a_missing_disk_is_not_passed_over(line):
+    with pytest.raises(Unfit, match="does not see"):
+        _below(*line)
+
+
+@pytest.mark.usefixtures("block_devices")
+@pytest.mark.parametrize("name", ["nvme0n1", "vdb", "md0", "loop0"])
+def test_other_devices_are_refused_with_the_fences_that_remain(name):
+    with pytest.raises(Unfit, match="no SCSI disk") as refusal:
+        scsi.disk_named(name)
+    assert "--fence manual" in refusal.value.hint
+
+
+@pytest.mark.usefixtures("block_devices")
+def test_a_disk_with_the_system_or_another_role_is_refused(monkeypatch):
+    monkeypatch.setattr(
+        mount_table, "own_entries", lambda: [mount_table.Entry("8:1", "/", "/", "", "/dev/sda1")]
+    )
+    with pytest.raises(BadInput, match="/ is on /dev/sda too"):
+        SharedDisks(DB).admit("a")
+    monkeypatch.setattr(Tie, "all", lambda: [Mock(definition=lambda: Definition("mail", ("mail.mount",)))])
+    with pytest.raises(BadInput, match="the role mail is on"):
+        SharedDisks(DB).admit("a")
+
+
+def test_a_missing_tool_is_named_with_its_package(tmp_path, monkeypatch):
+    monkeypatch.setattr(disks, "SYSTEM_PATH", str(tmp_path))
+    with pytest.raises(Unfit, match="sg_persist") as refusal:
+        scsi.run("sg_persist")
+    assert "sg3-utils" in refusal.value.hint
+
+
+class _Site:
+    """The nodes a and b, of which a has reserved the disk."""
+
+    def __init__(self, patch, **options):
+        self.target = Target("ab", **options)
+        self.target.attach(patch, lambda *words: self.target.run(self.node, *words))
+        patch.setattr(Tie, "all", list)
+        self.take("a", 1)
+
+    def on(self, node, definition=DB):
+        self.node = node
+        return SharedDisks(definition)
+
+    def take(self, node, term, confirm=lambda: None):
+        self.on(node).take(Access(None, node, term, confirm, Stop()), is_in_use=False)
+
+    @property
+    def writers(self):
+        return [node for node in "ab" if self.target.writing_paths(node)]
+
+
+def test_a_disk_that_can_abort_and_persist_is_asked_to(monkeypatch):
+    site = _Site(monkeypatch, is_complete=True)
+    assert site.on("b").admit("b") == []
+    site.take("b", 3)
+    site.on("b").check_holder(Access(None, "b", 3, NO_QUORUM, Stop()))
+    site.target.restart()
+    assert (site.writers, site.target.aborted) == (["b"], {site.target.sessions["a", "sda"]})
+
+
+def test_a_disk_that_forgets_gets_a_warning_and_without_a_quorum_an_error(monkeypatch):
+    site = _Site(monkeypatch)
+    assert "forgets" in site.on("b").admit("b")[0]
+    site.target.restart()
+    (flaw,) = site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).flaws
+    assert (flaw.effect, site.target.keys) == (Effect.UNGUARDED, {})
+
+
+@pytest.mark.parametrize("node", "ab")
+def test_an_unconfirmed_attempt_changes_no_right_to_write(node, monkeypatch):
+    site = _Site(monkeypatch)
+    with pytest.raises(NoQuorum):
+        site.take(node, 3, NO_QUORUM)
+    assert site.writers == ["a"]
+
+
+def test_the_reservation_of_another_role_is_neither_taken_nor_cleared(monkeypatch):
+    site = _Site(monkeypatch)
+    mail = site.on("b", DB._replace(role="mail"))
+    with pytest.raises(Unfit, match="another role or program"):
+        mail.take(Access(None, "b", 1, Mock(), Stop()), is_in_use=False)
+    mail.unfence(Mock(node="b"))
+    assert site.writers == ["a"]
+
+
+def test_the_trial_passes_only_if_each_path_is_refused(monkeypatch):
+    site = _Site(monkeypatch, paths=("sda", "sdb"))
+    assert site.on("b").prove_refusal("b") == ["/dev/dm-0 refuses writes from b, over /dev/sda, /dev/sdb"]
+    with pytest.raises(StillWorking):
+        site.on("a").prove_refusal("a")
+    site.target.sessions["b", "sdb"] = site.target.sessions["a", "sdb"]
+    with pytest.raises(Unfit, match="sdb is reserved, but does not refuse b"):
+        site.on("b").prove_refusal("b")
+    site.target.sessions["b", "sda"] = site.target.sessions["a", "sda"]
+    with pytest.raises(Unfit, match="cannot tell this node from the holder"):
+        site.on("b").admit("b")
+    site.target.restart()
+    with pytest.raises(Unfit, match="no reservation"):
+        site.on("b").prove_refusal("b")
+
+
+@pytest.mark.parametrize(
+    ("fence_of_a", "news", "writers"),
+    [("disk", "still set up on a", "a"), (None, "a did not answer", "a"), ("manual", "no longer", "ab")],
+)
+def test_only_the_last_node_with_the_fence_frees_the_disk(fence_of_a, news, writers, monkeypatch):
+    site = _Site(monkeypatch)
+    site.on("b")
+    session = Mock(node="b", members=lambda: [SimpleNamespace(name="a")])
+    session.electorate().voters = []
+    reports = {"a": NodeReport(work=(WorkReport("db", fence=fence_of_a),))} if fence_of_a else {}
+    monkeypatch.setattr(disk_fence, "session_for", lambda line: nullcontext(session))
+    monkeypatch.setattr(disk_fence, "read_reports", lambda *_, **__: reports)
+    assert news in disk_fence.leave(None, DB, had_fence=True)
+    assert site.writers == list(writers)
