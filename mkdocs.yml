@@ -23,6 +23,7 @@ nav:
       - comparison.md
   - Guides:
       - services.md
+      - disk-fence.md
       - jobs.md
       - locks.md
       - running.md
