@@ -6,7 +6,6 @@ Each path is a registrant of its own. All calls may hang, and raise Unfit.
 import re
 import subprocess
 from contextlib import suppress
-from functools import cached_property
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
@@ -56,26 +55,29 @@ class Disk:
     def __init__(self, name: str) -> None:
         self.name = name
         self.path = devices.path_of(name)
+        self._known_capabilities: str | None = None
 
     def paths(self) -> list[str]:
         """Return the paths that are in use. There is at least one."""
         return [self.path]
 
     def check_support(self) -> None:
-        if f"{_TYPE_NAME}: 0" in self._capabilities:
+        if f"{_TYPE_NAME}: 0" in self._capabilities():
             raise Unfit(f'{self.path} lacks the reservation "{_TYPE_NAME}"', hint=devices.OTHER_FENCES)
 
     @property
     def can_persist(self) -> bool:
         """Whether the disk can keep its keys through a loss of power."""
-        return "(PTPL_C): 1" in self._capabilities
+        return "(PTPL_C): 1" in self._capabilities()
 
-    @cached_property
     def _capabilities(self) -> str:
-        try:
-            return self._send("--in", "--report-capabilities")
-        except Unsupported:
-            return ""
+        # No `cached_property`: in Python 3.11, a disk that hangs would hold its lock for all disks.
+        if self._known_capabilities is None:
+            try:
+                self._known_capabilities = self._send("--in", "--report-capabilities")
+            except Unsupported:
+                self._known_capabilities = ""
+        return self._known_capabilities
 
     def keys(self) -> set[int]:
         output = self._send("--in", "--read-keys")

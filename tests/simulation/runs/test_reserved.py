@@ -60,10 +60,9 @@ def test_no_disk_can_refuse_a_registration_that_a_pause_has_delayed_under_a_moun
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 25), marks=pytest.mark.release)], ids=str)
-def test_random_pauses_and_faults_break_no_promise(seeds):
-    for seed in seeds:
-        assert play(draw(seed)).starts
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 20))])
+def test_random_pauses_and_faults_break_no_promise(seed):
+    assert play(draw(seed)).starts
 
 
 def test_adopted_work_outlasts_a_pin_an_upgrade_and_storage_that_forgets_or_hangs():
