@@ -13,6 +13,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput, NoQuorum, Unfit
+from polity_cli.wire.report import WorkReport
 
 
 @click.command(
@@ -31,6 +32,8 @@ def clear(role: str, node: str | None, options: Options) -> int:
     A node on which a service has failed to start counts as unfit: other standbys go first, and a drain does
     not rely on that node. A start that succeeds there clears the failure too. For a job in a crontab, the
     nodes forget which cron line they have seen, until the line runs again.
+
+    It also ends the error that two nodes had a disk mounted, so check the file system first.
 
     This starts and stops nothing.
     """
@@ -52,7 +55,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
                 hint="only `polity agent` remembers failed starts. If it should run there, see `polity "
                 "doctor`",
             )
-        remembered = {name: work.failure or work.line for name, work in sorted(answers.items())}
+        remembered = {name: _cleared(work) for name, work in sorted(answers.items())}
         found = {name: what for name, what in remembered.items() if what}
         silent = [name for name in nodes if name not in answers]
         lines = [f"cleared on {name}: {what}" for name, what in found.items()]
@@ -62,6 +65,11 @@ def clear(role: str, node: str | None, options: Options) -> int:
             lines.append(f"no answer from {', '.join(silent)}")
         data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
         return invocation.report(Answer(data, "\n".join(map(printable, lines)), _unreached(session, silent)))
+
+
+def _cleared(work: WorkReport) -> str:
+    double_mount = work.mounted_beside and f"it had the disk mounted while {work.mounted_beside} had the lock"
+    return "; ".join(filter(None, (double_mount, work.failure or work.line)))
 
 
 def _unreached(session: Session, silent: list[str]) -> Unfit | None:

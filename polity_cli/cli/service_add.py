@@ -26,6 +26,7 @@ from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
 from polity_cli.units.setup.outcome import Outcome, await_outcome
+from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.plan import Plan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
@@ -170,7 +171,8 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
     for state in states.values():
         for caveat in inspection.caveats(definition, state):
             terminal.say(f"warning: {caveat}")
-    for problem, hint in neighbours.advice_on_what_stays(definition, states, options):
+    what_stays = neighbours.advice_on_what_stays(definition, states, options)
+    for problem, hint in (*what_stays, *advice_on_pauses(definition)):
         terminal.say(f"warning: {problem}")
         terminal.say(f"  {hint}")
 

@@ -8,6 +8,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
 from polity_cli.units.guards import inspection, neighbours
+from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.tie import Tie
@@ -40,6 +41,8 @@ def _problems_of_members(tie: Tie) -> Iterator[Finding]:
     for advice in neighbours.advice_on_what_stays(definition, states, tie.options()):
         if all(advice.problem != flaw.text for flaw in flaws):
             yield Finding("units", WARN, advice.problem, advice.hint)
+    for advice in advice_on_pauses(definition):
+        yield Finding("units", WARN, advice.problem, advice.hint)
 
 
 def _problems_of_supervisor(tie: Tie) -> Iterator[Finding]:

@@ -41,7 +41,12 @@ _RECENT_S = 900
 """Leaves a service time to start. An older take-over is no news, as when [notify] has just been set up."""
 _MOST_TAKE_OVERS = 3
 """Of one seat, within `_FLAPPING_S`. The warning `flapping` stands for further ones."""
-_ERRORS_OF_ONE_NODE = (ProblemKind.STRAY, ProblemKind.UNGUARDED, ProblemKind.WITHOUT_MOUNT)
+_ERRORS_OF_ONE_NODE = (
+    ProblemKind.STRAY,
+    ProblemKind.UNGUARDED,
+    ProblemKind.WITHOUT_MOUNT,
+    ProblemKind.DOUBLE_MOUNT,
+)
 """These errors of a role stay on their node, however well the role runs elsewhere."""
 
 

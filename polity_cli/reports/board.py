@@ -1,7 +1,8 @@
 """Keeps a node's report in the agent's memory, so that a node with a dead disk can still say so.
 
 Each run of a service or a job tells the board what it does (`run/reporter.py`). That entry lasts as long as
-the run's connection. Beyond that, the board remembers each role's definition, and a start that has failed.
+the run's connection. Beyond that, the board remembers each role's definition, a start that has failed,
+and a double mount.
 """
 
 import threading
@@ -99,6 +100,7 @@ class Board:
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
+        new = new._replace(mounted_beside=new.mounted_beside or old.mounted_beside)
         # A run tells only its own latest loss, and a `polity run` ends with it.
         later = [loss for loss in told.lost_quorums if loss not in old.lost_quorums]
         new = new._replace(lost_quorums=(*old.lost_quorums, *later)[-_MOST_LOST_QUORUMS:])
@@ -107,7 +109,7 @@ class Board:
         self._remembered[new.role] = new
         if len(self._remembered) > _MOST_REMEMBERED:
             del self._remembered[next(iter(self._remembered))]
-        if new.failure != old.failure or later:
+        if new.failure != old.failure or told.mounted_beside or later:
             self.wake()
 
     def _forget_former_roles(self, tie: WorkReport) -> None:
@@ -185,6 +187,7 @@ class Board:
             yield work._replace(
                 phase_s=now_s - since_s,
                 failure=remembered.failure,
+                mounted_beside=remembered.mounted_beside,
                 lost_quorums=remembered.lost_quorums,
             )
         for added in self._found.work:
@@ -208,7 +211,7 @@ class Board:
             old = self._remembered.pop(role, WorkReport())
             is_tied = old.origin == Origin.TIE and question.get("keeps_tie") is True
             if is_tied or (old.role and any(entry.work.role == role for entry in self._entries.values())):
-                self._remembered[role] = old._replace(failure="")
+                self._remembered[role] = old._replace(failure="", mounted_beside="")
             self._update_runs()
         self.wake()
         return old.data()

@@ -226,7 +226,8 @@ class Reporter:
         if self._link is not None and self._poll_link():
             work = self._work._replace(phase_s=monotonic() - self._since_s)
             self._link.ask(question(TELL, work.data()), [self._node])
-            self._work = self._work._replace(failure="")  # the agent keeps it, until somebody clears it
+            # The agent keeps these, until somebody clears them.
+            self._work = self._work._replace(failure="", mounted_beside="")
 
 
 def _origin_of(job: Job) -> Origin:

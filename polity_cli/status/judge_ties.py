@@ -19,6 +19,24 @@ def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
             yield from _flaws(node, work)
     yield from _shared_members(ties)
     yield from _hidden_jobs(ties, reports)
+    yield from _double_mounts(reports)
+
+
+def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+    """Yield these errors for stopped supervisors too, because the damage stays."""
+    for role, works in ties_by_role(reports).items():
+        word = shell_word(role)
+        for node, work in works.items():
+            if work.mounted_beside:
+                text = (
+                    f"the file system of {role} needs a check: {node} had it mounted while "
+                    f"{work.mounted_beside} had the lock"
+                )
+                hint = (
+                    f"once `polity pause {word}` has succeeded, check the file system on one node. Then run "
+                    f"`polity clear {word}` and `polity resume {word}`"
+                )
+                yield Problem(Level.ERROR, ProblemKind.DOUBLE_MOUNT, role, text, hint, node)
 
 
 def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:

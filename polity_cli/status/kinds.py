@@ -55,6 +55,7 @@ class ProblemKind(StrEnum):
 
     # What `polity service add` has set up: `judge_ties.py`
     UNGUARDED = "unguarded"
+    DOUBLE_MOUNT = "double_mount"
     FLAWED_TIE = "flawed_tie"
     TWO_ROLES = "two_roles"
     HIDDEN_JOB = "hidden_job"

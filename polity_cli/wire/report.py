@@ -134,6 +134,8 @@ class WorkReport(NamedTuple):
     term: int = 0
     failure: str = ""
     """Why the last start on this node has failed."""
+    mounted_beside: str = ""
+    """A node that had the work lock while this node had the disk mounted. It stays until `polity clear`."""
     restarts: int = 0
     """How often the holder has started a crashed member again, in the last ten minutes."""
     is_pinned: bool = False

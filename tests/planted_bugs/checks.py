@@ -18,7 +18,7 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
-from tests.simulation.runs import reserved, ties
+from tests.simulation.runs import double_mounts, reserved, ties
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
@@ -164,6 +164,13 @@ class TiedRuns(Runs):
 
     def play(self) -> None:
         ties.play(self.schedule)
+
+
+class DoubleMountRuns(Runs):
+    """Simulates a written script in which a fence may fail."""
+
+    def play(self) -> None:
+        double_mounts.play(self.schedule)
 
 
 class ReservedRuns(Runs):

@@ -59,6 +59,7 @@ def all_bugs() -> dict[str, Bug]:
         "ties",
         "members",
         "reservations",
+        "double_mounts",
     ):
         import_module(f"tests.planted_bugs.{module}")
     return _BUGS

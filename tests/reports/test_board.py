@@ -52,6 +52,19 @@ def test_the_latest_lost_quorums_outlast_their_runs(board):
     assert list(work.lost_quorums) == losses[-10:]
 
 
+def test_a_double_mount_outlasts_a_new_line_a_good_start_and_the_agent_until_it_is_cleared(board, clock):
+    tie = WEB._replace(origin="tie", members=("srv.mount",))
+    run(board, tie._replace(mounted_beside="db2"))
+    restarted = Board()
+    restarted.restore(board.remembered().values())
+    with restarted.connection() as tell:
+        tell(tie._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
+        clock[0] += STEADY_S
+        assert [work.mounted_beside for work in report(restarted).work] == ["db2"]
+        restarted.topics[CLEAR].answer({"role": "web", "keeps_tie": True})
+        assert [work.mounted_beside for work in report(restarted).work] == [""]
+
+
 def test_only_supervisors_hear_the_log_level_and_each_change_of_it(board):
     board.announce_log_level("info")
     assert run(board, WEB) == [{"is_unfit": False}]

@@ -127,6 +127,8 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     found = r"found that (/var/data is still mounted|/dev/loop\d+ of /var/data is still in use)"
     assert re.search(found, db2.run("polity doctor").stdout)
     wait_until_standing_by(db2, "shop")
+    assert wait_for_problem(site, "needs a check: db2 had it mounted while db1 had the lock")
+    assert "cleared on db2: it had the disk mounted" in db1.do("polity clear shop")
 
     db1.do(
         """exec >/dev/null 2>&1
@@ -139,6 +141,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     assert db1.do("pgrep -af '^sleep 100'").split()[2::3] == ["1001"], "only users of the disk are killed"
     assert db1.run("grep -qs /var/data /proc/[0-9]*/mountinfo").returncode
     assert running(site, "shop") is db2
+    assert "needs a check" not in db1.run("polity status --all").stdout
     db2.do("systemctl start shutdown.target")
     assert (running(site, "shop"), is_mounted(db2)) == (db1, False)
     assert logged(site, "shop") == ["db1 up", "db1 down", "db2 up", "db2 down", "db1 up"]

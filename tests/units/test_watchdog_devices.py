@@ -25,7 +25,7 @@ def machine(tmp_path, monkeypatch):
 
     monkeypatch.setattr(watchdog_devices, "SYS", str(tmp_path))
     monkeypatch.setattr(watchdog_devices, "Device", open_device)
-    monkeypatch.setattr(watchdog_devices, "_is_virtual", lambda: True)
+    monkeypatch.setattr(watchdog_devices, "is_virtual", lambda: True)
     monkeypatch.setattr(watchdog_owner, "_LAST_DEVICE", str(tmp_path / "last"))
     monkeypatch.setenv("POLITY_CONFIG", str(tmp_path / "config"))
     write(".", config="")

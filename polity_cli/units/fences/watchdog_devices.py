@@ -66,7 +66,7 @@ def _described(folder: str) -> Candidate:
     is_soft = found.identity == "Software Watchdog"
     if is_soft and softdog.has_noboot(folder):
         return found._replace(obstacle="it resets nothing (soft_noboot)")
-    if found.identity == "iTCO_wdt" and _is_virtual():
+    if found.identity == "iTCO_wdt" and is_virtual():
         return found._replace(doubt="in a virtual machine it often resets nothing")
     return found
 
@@ -82,7 +82,7 @@ def _ipmi_obstacle(parameters: str, others: list[Candidate]) -> str:
 
 
 @cache
-def _is_virtual() -> bool:
+def is_virtual() -> bool:
     return "hypervisor" in read("/proc/cpuinfo").split()
 
 

@@ -87,6 +87,10 @@ class Group:
     def removal(self) -> Removal | None:
         return self._shift.removal
 
+    @property
+    def mounted_s(self) -> float:
+        return self._members.mounted_s
+
     def facts(self) -> MemberFacts:
         """Return the latest findings. Raises what has ended the thread."""
         if self._thread.done():

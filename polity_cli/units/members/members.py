@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
+from math import inf
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
@@ -47,6 +48,8 @@ class Members:
         """Of the latest look."""
         self.stages: list[list[str]] = [[unit] for unit in definition.units]
         """Each named unit, and then its followers."""
+        self.mounted_s = -inf
+        """When a stop has last found a named disk mounted, by `boottime_s`."""
         self._cgroups: dict[str, str] = {}
         self._mounts: dict[str, Mount] = {}
         self._kinds: dict[tuple[str, type[Kind]], Kind] = {}

@@ -45,6 +45,11 @@ class Mount:
         is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # as a subvolume may be
         return Mount(point) if is_on_system_disk else mount
 
+    @property
+    def has_disk(self) -> bool:
+        """Whether the file system is on a block device or an image, which a second mount damages."""
+        return bool(self.device) or (self.source.startswith("/") and not self.source.startswith("//"))
+
     def points_of_device(self) -> list[str]:
         numbers = _numbers_of([self.device])
         return [entry.point for entry in mount_table.own_entries() if _is_on(entry, numbers)]

@@ -44,6 +44,8 @@ class StopSteps:
         """These stay if somebody runs `systemctl reset-failed`."""
         self.termed_s: dict[str, float] = {}
         """When polity first sent TERM for each unit."""
+        self.mounted: set[str] = set()
+        """The named mounts whose disks this stop has found mounted."""
         self.killed: set[str] = set()
         """The services that got KILL from polity."""
 

@@ -17,6 +17,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.fences.interface import Cover, Fencing
+from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import Node
@@ -27,11 +28,12 @@ from polity_cli.units.supervisor.rules.facts import LockFacts
 class Custody:
     """Each method that returns a `Task` prepares one errand."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, double_mounts: DoubleMounts) -> None:
         self.renewals: Renewals | None = None
         self.has_killed = False
         """Whether the work got KILL since the lock was last given back."""
         self._node = node
+        self._double_mounts = double_mounts
         self._is_owed = False
         self._kept_name: str | None = None
         """Of a lock that is still pinned to this node, although its work is gone."""
@@ -154,7 +156,7 @@ class Custody:
                 if lost and removal and self._lock.was_unblocked(lost.held, stop):
                     logger.debug("%s: forgives the stop commands, because of an unblock", self._node.job.role)
                     removal.forgive()
-                stop.wait()
+                self._double_mounts.watch(lease_of(lost) if lost else None, stop)
             except PolityError:
                 stop.wait(RETRY_S)
             return None
@@ -226,10 +228,12 @@ class Custody:
 
     def _giving_back(self, give_back: Callable[[], str | None]) -> Task:
         """Stop renewing, and make one attempt. `give_back` returns the name of a lock that stays."""
+        lock = lease_of(self.renewals) if self.renewals else None
 
         def attempt(_: Stop) -> str | PolityError | None:
             if self._failures:
                 self._node.ending.wait(RETRY_S)
+            self._double_mounts.conclude(lock)
             try:
                 return give_back()
             except NotFounded:

@@ -19,6 +19,7 @@ from polity_cli.units.members.starts import Progress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.errands import Errands, Task
 from polity_cli.units.supervisor.fitness import Fitness, trouble_of
 from polity_cli.units.supervisor.inheritance import Inheritance
@@ -45,7 +46,7 @@ class Supervisor:
         self._node = node
         self._publisher = StatusPublisher(node)
         self._reporter = self._publisher.reporter
-        self._custody = Custody(node)
+        self._custody = Custody(node, DoubleMounts(node, self._reporter))
         self._role = RoleKeeper(node, partial(TieRun, node, self._reporter, self._custody))
         self._timers = TimerSetter(node, self._custody)
         self._checks = Checks(node)

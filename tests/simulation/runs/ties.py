@@ -10,6 +10,7 @@ G6  from the success of a pin until somebody ends it, no other node starts, noth
 G7  work that ran without a role is adopted only if no other node has worked beside it
 G8  after the pin of a service that fails or is paused, its node has the mounts. No later service starts
     without a person, until that pin ends, and a pause is resumed
+G9  a node reports a double mount only if it had one
 
 `tied/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
 """
@@ -197,6 +198,10 @@ class Ties(Simulation):
         unit.fails_to_start = self.is_damaged
         if self._has_disk_pin or self._stays_paused:
             self.accuse(f"G8: {unit.name} starts on {machine.node}")
+
+    def on_double_mount(self, machine):
+        if not any(incident.kind is Deed.MOUNT for incident in self.script.incidents):
+            self.accuse(f"G9: {machine.node} reports a double mount")
 
     def on_reset(self, machine):
         if self.pinned_to == machine.node:

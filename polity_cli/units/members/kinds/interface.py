@@ -20,6 +20,7 @@ class Roster(Protocol):
 
     definition: Definition
     states: dict[str, State]
+    mounted_s: float
 
     def presence(self, name: str, state: State) -> str: ...
 

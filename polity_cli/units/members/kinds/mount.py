@@ -10,6 +10,7 @@ from time import monotonic
 
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
+from polity_cli.system.clock import boottime_s
 from polity_cli.system.systemd import State, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
@@ -107,12 +108,21 @@ class MountKind(Kind):
 
     def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
         left = members.presence(self.name, state)  # first, because it notes what is mounted
+        if left and self.name in members.definition.mounts:
+            self._note_disk(members, steps)
         steps.ask_systemd(self.name, state)
         if left and self.name in members.definition.mounts:
             self._evict(members, state, steps)
         elif left and is_down(state):  # a follower, whose users are not signalled
             steps.attempt(self.name, "unmount", partial(members.mount(self.name).evict, signal_number=None))
         return left
+
+    def _note_disk(self, members: Roster, steps: StopSteps) -> None:
+        """Note that the disk is mounted. It still writes after an unmount has taken it from the table."""
+        mount = members.mount(self.name)
+        if mount.has_disk and (self.name in steps.mounted or mount.note_presence()):
+            steps.mounted.add(self.name)
+            members.mounted_s = boottime_s()
 
     def _evict(self, members: Roster, state: State, steps: StopSteps) -> None:
         """Free the mount by force. systemd tries first, because it stops the users in their own way."""

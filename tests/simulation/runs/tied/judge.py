@@ -64,6 +64,8 @@ class MemberJudge:
     def on_report(self, report):
         self._report = report
         self._was_pinned |= report.is_pinned
+        if report.mounted_beside:
+            self._world.on_double_mount(self._machine)
 
     def on_change(self, unit):
         machine = self._machine

@@ -42,6 +42,8 @@ class Control:
 
 
 class Mount:
+    has_disk = True
+
     def __init__(self, machine, unit):
         self._machine = machine
         self._unit = machine.systemd.units[unit]

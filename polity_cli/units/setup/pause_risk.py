@@ -1,0 +1,22 @@
+"""Warns `add` and `doctor` of a shared disk whose fence stands still with its virtual machine."""
+
+from collections.abc import Iterator
+
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.fences import watchdog_devices
+from polity_cli.units.guards.neighbours import Advice
+from polity_cli.units.members.mounts import Mount
+
+
+def advice_on_pauses(definition: Definition) -> Iterator[Advice]:
+    """Yield advice if a pause of this machine could damage a disk of the tie. Raises Unfit."""
+    if definition.fence != Fence.WATCHDOG or not watchdog_devices.is_virtual():
+        return
+    on_disks = [unit for unit in definition.mounts if Mount.of(unit).has_disk]
+    if on_disks:
+        yield Advice(
+            "a pause of this virtual machine also stops its watchdog. After a pause longer than the lease, "
+            f"two nodes write to {', '.join(on_disks)}, which can destroy the file system",
+            "use --fence disk, or --fence manual if the disk has no SCSI reservations. Until then, drain the "
+            "node before a snapshot, a suspend or a migration",
+        )
