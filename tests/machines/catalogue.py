@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.machines import events
+from tests.machines import double_mount, events, san_events
 
 _TABLES: list[dict[Any, Any]] = [
     events.EVENTS,
+    san_events.EVENTS,
+    double_mount.EVENTS,
 ]
 
 NAMES = {

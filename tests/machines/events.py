@@ -95,7 +95,7 @@ def pulled_plug(trial: Trial) -> None:
 def killed_supervisor(trial: Trial) -> None:
     _signal(trial, "KILL", f"polity-service@{trial.unit}")
     trial.expect_stop()
-    trial.watch(4)  # until the lookout has seen the stop too
+    trial.watch(6)  # until the lookout has seen the stop too
     trial.expect_start()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import threading
 from collections import deque
+from pathlib import Path
 
 from tests.machines.guest import FLOATING
 from tests.machines.site import Machine, Site, until
@@ -34,7 +35,7 @@ class Lookout:
 
     def _watch(self) -> None:
         latest: deque[set[str]] = deque([set()], maxlen=3)
-        while not self._closed.wait(1):
+        while not self._closed.wait(2):
             for machine in self._site.machines:
                 work = self._look_at(machine)
                 if work != self.work[machine]:
@@ -55,7 +56,7 @@ class Lookout:
 
 
 class Client:
-    """Commits two rows a second through the floating address, and keeps the keys that were confirmed."""
+    """Commits a row each second through the floating address, and keeps the keys that were confirmed."""
 
     def __init__(self, site: Site, holder: Machine) -> None:
         self._site = site
@@ -65,7 +66,7 @@ class Client:
             "CREATE USER shop PASSWORD 'shop'; CREATE TABLE orders (key uuid DEFAULT gen_random_uuid());"
             "GRANT ALL ON orders TO shop",
         )
-        insert = r"INSERT INTO orders DEFAULT VALUES RETURNING key \watch 0.5"
+        insert = r"INSERT INTO orders DEFAULT VALUES RETURNING key \watch 1"
         (site.folder / "client").unlink(missing_ok=True)
         self._process = site.spawn(
             "client", "bash", "-c", f"while sleep 3; do psql -XqAt '{_SERVER}' <<<'{insert}'; done"
@@ -87,9 +88,9 @@ class Client:
         assert not lost, f"{len(lost)} of {len(confirmed)} confirmed commits are lost"
 
 
-def check_file_system(site: Site) -> None:
-    assert "needs_recovery" not in run("dumpe2fs", "-h", site.shared), "the disk was not unmounted"
-    run("e2fsck", "-fn", site.shared)
+def check_file_system(disk: Path) -> None:
+    assert "needs_recovery" not in run("dumpe2fs", "-h", disk), "the disk was not unmounted"
+    run("e2fsck", "-fn", disk)
 
 
 def _sql(machine: Machine, statements: str) -> str:

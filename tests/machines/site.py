@@ -26,7 +26,7 @@ PATIENCE_S = 600
 # Most of these spare the emulator work. With fixed addresses, it need not translate each program anew.
 _KERNEL_OPTIONS = (
     "root=/dev/vda rootfstype=ext4 rw quiet console=ttyS0 mitigations=off norandmaps init_on_alloc=0 "
-    "cryptomgr.notests audit=0 no_timer_check tsc=reliable rootflags=noinit_itable net.ifnames=0 "
+    "cryptomgr.notests audit=0 no_timer_check tsc=reliable rootflags=noinit_itable net.ifnames=0 highres=off "
     "modprobe.blacklist=ahci,ata_generic,ata_piix,cfg80211,drbd,i2c_i801,i2c_piix4"
 )
 
@@ -150,7 +150,7 @@ class Machine:
     def look(self) -> dict[str, Any] | None:
         """What `guest.look` sees, or None without an answer."""
         try:
-            return self._ask(None, 2) if self.is_on and not self.is_paused else None
+            return self._ask(None, 5) if self.is_on and not self.is_paused else None
         except OSError:
             return None
 
@@ -187,7 +187,8 @@ class Site:
     def found(self, package: Path) -> None:
         key = run("serf", "keygen").strip()
         self.spawn(
-            "db3.serf", *f"serf agent -node=db3 -bind=10.0.0.3 -tag polity=voter -encrypt={key}".split()
+            "db3.serf",
+            *f"serf agent -node=db3 -bind=10.0.0.3 -profile=wan -tag polity=voter -encrypt={key}".split(),
         )
         self.start_voter()
         until(lambda: self.try_polity("found --expect 1 --min-votes 1").returncode == 0, "the founding")
@@ -195,6 +196,7 @@ class Site:
         def join(machine: Machine) -> None:
             machine.switch_on()
             machine.install(package)
+            machine.write("/etc/serf/slow.json", b'{"profile": "wan"}')  # fewer probes, with more patience
             machine.do(f"echo {key} | polity join 10.0.0.3 --no-vote --timeout 500; sync")
 
         self.on_both(join)

@@ -11,6 +11,8 @@ from tests.samples.package import run
 PATHS = (2, 3)
 """The network cards that lead to the target."""
 _NAME = "iqn.2026-01.test:san"
+_SETTINGS = "-n node.startup -v automatic -n 'node.conn[0].timeo.noop_out_timeout' -v 20"
+"""With the usual 5 s, a slow machine drops healthy sessions."""
 
 
 def wwid(lun: int) -> str:
@@ -18,10 +20,14 @@ def wwid(lun: int) -> str:
     return f"360000000000000000e0000000001{lun:04x}"
 
 
+def path_to(lun: int, card: int) -> str:
+    return f"/dev/disk/by-path/ip-{image.address(card, 3)}:3260-iscsi-{_NAME}-lun-{lun}"
+
+
 class Target:
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, luns: Sequence[int]) -> None:
         self._site = site
-        self.disks = {lun: site.folder / f"lun{lun}" for lun in (1, 2)}
+        self.disks = {lun: site.folder / f"lun{lun}" for lun in luns}
         self._socket = site.folder / "tgt.0"
         self._env = ("env", f"TGT_IPC_SOCKET={site.folder}/tgt")
         for disk in self.disks.values():
@@ -51,7 +57,7 @@ class Target:
         machine.do(f"echo InitiatorName={name} >/etc/iscsi/initiatorname.iscsi")
         for card in cards:
             node = f"iscsiadm --mode node --targetname {_NAME} --portal {image.address(card, 3)}:3260,1"
-            machine.do(f"{node} --op new; {node} --op update --name node.startup --value automatic")
+            machine.do(f"{node} --op new; {node} --op update {_SETTINGS}")
             machine.do(f"{node} --login")
         machine.do("systemctl add-wants --no-reload sysinit.target open-iscsi; udevadm settle; sync")
 

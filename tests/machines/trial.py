@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from tests.machines.guest import WEB_PORT
 from tests.machines.judges import Client, Lookout, check_file_system
@@ -33,6 +34,7 @@ class Trial:
     def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
         self.site, self.lookout, self.lease_s = site, lookout, lease_s
         self.may_be_reset = False
+        self._may_overlap = False
         self._began = 0.0
         self._seen: list[str] = []
 
@@ -49,7 +51,7 @@ class Trial:
         for line in lines:
             line = self.adapted(line)
             is_add = line.startswith("polity service add")
-            machine.do(f"{line} --lease {self.lease_s} --timeout 200" if is_add else line)
+            machine.do(f"{line} --lease {self.lease_s} --timeout 30" if is_add else line)
         machine.do("sync")
 
     def adapted(self, line: str) -> str:
@@ -92,10 +94,26 @@ class Trial:
 
     def check(self) -> None:
         assert self.lookout.thread.is_alive(), "the lookout has failed"
-        assert not self.lookout.on_both, f"on both machines: {sorted(self.lookout.on_both)}"
+        assert self._may_overlap or not self.lookout.on_both, (
+            f"on both machines: {sorted(self.lookout.on_both)}"
+        )
         for machine in self.site.machines:
             is_excused = self.may_be_reset and machine is self.holder
             assert is_excused or not machine.was_reset, f"{machine.name} was reset without need"
+
+    @contextmanager
+    def overlapping(self) -> Iterator[None]:
+        """Allows the work on both machines, as after a pause."""
+        self._may_overlap = True
+        try:
+            yield
+            self.wait(lambda: not all(self.lookout.work.values()), "the lookout to see the stop")
+        finally:
+            self.lookout.on_both.clear()
+            self._may_overlap = False
+
+    def status(self) -> str:
+        return self.site.try_polity("status --all").stdout
 
     def has_work(self, machine: Machine) -> bool:
         return self.work in self.lookout.work[machine]
@@ -126,7 +144,13 @@ class Trial:
     def expect(self, what: str, condition: Callable[[], object]) -> None:
         """Waits, and notes the time for the report."""
         self.wait(condition, what)
-        self._seen.append(f"{what} after {time.monotonic() - self._began:.0f} s")
+        self.report(f"{what} after {time.monotonic() - self._began:.0f} s")
+
+    def report(self, text: str) -> None:
+        self._seen.append(text)
+
+    def expect_status(self, words: str) -> None:
+        self.wait(lambda: words in self.status(), f"the status to say {words!r}", every_s=5)
 
     def expect_stop(self) -> None:
         self.expect("stop", lambda: (seen := self.holder.look()) and not seen["work"])
@@ -165,16 +189,23 @@ class PostgreSQL(Trial):
 
     def set_up(self) -> None:
         for machine in self.site.machines:
-            machine.do(f"systemctl {'enable' if self.starts_at_boot else 'disable'} --no-reload postgresql")
+            machine.do("cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15")
+            verb = "enable" if self.starts_at_boot else "disable"
+            machine.do(f"SYSTEMCTL_SKIP_SYSV=1 systemctl {verb} --no-reload postgresql")
             self.follow("Check the watchdog", machine)
             self.follow("Set it up", machine)
+        self.start_client()
+
+    def start_client(self) -> None:
         super().settle()
+        self.holder.do("until /usr/lib/postgresql/15/bin/pg_isready --quiet; do sleep 5; done")
         self.client = Client(self.site, self.holder)
         self.client.wait_for_commits()
 
     def settle(self) -> None:
         self.client.wait_for_commits()
         super().settle()
+        self.client.wait_for_commits()  # the role may have moved meanwhile
         self.client.check(self.holder)
 
     def remove(self, machine: Machine) -> None:
@@ -187,7 +218,7 @@ class PostgreSQL(Trial):
         return f"{verdict}, none of {len(self.client.confirmed())} commits lost, e2fsck finds nothing"
 
     def check_disk(self) -> None:
-        check_file_system(self.site)
+        check_file_system(self.site.shared)
 
 
 class LVM(PostgreSQL):
@@ -201,10 +232,7 @@ class LVM(PostgreSQL):
 
     def set_up(self) -> None:
         for machine in self.site.machines:
-            machine.do(
-                """cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15
-                cp /usr/share/polity/docs/samples/volume-group@.service /etc/systemd/system/"""
-            )
+            machine.do("cp /usr/share/polity/docs/samples/volume-group@.service /etc/systemd/system/")
         self.site.machines[0].do(
             """wipefs --all /dev/vdb; vgcreate shared /dev/vdb; vgchange --setautoactivation n shared
             lvcreate --yes --extents 100%FREE --name data shared"""
