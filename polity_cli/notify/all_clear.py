@@ -10,6 +10,8 @@ from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, Work
 
 _OF_A_BLIND_VOTER = IncidentKind.NO_QUORUM, IncidentKind.NO_STATUS
+_OF_SEVERAL_NODES = ProblemKind.TWO_ROLES, ProblemKind.HIDDEN_JOB
+"""These follow from a comparison of reports, so any silent node may be one side of the conflict."""
 
 
 def may_be_hidden(
@@ -22,6 +24,8 @@ def may_be_hidden(
     if incident.kind in _OF_A_BLIND_VOTER:
         return incident.node in blind
     if incident.needs_report and reports.get(incident.node) is False:
+        return True
+    if incident.kind in _OF_SEVERAL_NODES and not all(reports.values()):
         return True
     row = find_row(work, incident.role)
     if incident.kind == ProblemKind.MISSED:

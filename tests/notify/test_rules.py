@@ -153,6 +153,14 @@ def test_an_error_of_one_node_outlasts_its_report(kind):
     assert world.show(60, services=web("running"), reports={"n9": True}) == ["FAIL", "OK"]
 
 
+@pytest.mark.parametrize("kind", ["two_roles", "hidden_job"])
+def test_a_conflict_between_nodes_outlasts_the_report_of_one(kind):
+    world = World()
+    world.show(60, error(kind), reports={"n8": True, "n9": True})
+    assert world.show(60, services=web("running"), reports={"n8": True, "n9": False}) == ["FAIL"]
+    assert world.show(60, services=web("running"), reports={"n8": True, "n9": True}) == ["FAIL", "OK"]
+
+
 def test_a_take_over_is_told_once_and_frequent_ones_are_damped():
     world = World()
     assert world.show(20, take_overs=moved(world, 1, ago_s=86_400)) == []
