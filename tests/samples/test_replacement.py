@@ -12,7 +12,7 @@ from tests.samples import fake_watchdog
 from tests.samples.fake_watchdog import FED
 from tests.samples.hosts import set_up, wait_for
 from tests.samples.test_groups import SLEEPS, is_mounted, wait_for_problem, wait_until_standing_by
-from tests.samples.test_service import answer, install, running
+from tests.samples.test_service import active, answer, install, running
 from tests.support.releases import BEFORE_RECORDS, exported
 
 pytestmark = pytest.mark.slow
@@ -163,3 +163,27 @@ def test_a_standby_takes_over(site):
     wait_until_standing_by(db2, "plain")
     db3.do("polity transfer plain --to db2")
     assert running(site, "plain", not_on=db1) is db2
+
+
+@pytest.mark.release
+def test_a_disk_pin_holds_beside_a_standby_of_the_earlier_release(site):
+    db1, _, db3 = site.hosts
+    (site.shared / "earlier").symlink_to(BEFORE_RECORDS)
+    install(site, "var-vault.mount", DISK.replace("data", "vault"))
+    install(site, "vault.service", SLEEPS)
+    db1.install("/etc/systemd/system/polity-service@vault.service.d/earlier.conf", "")
+    add = "polity service add var-vault.mount vault --role vault --fence manual --timeout 60"
+    db1.do(add)
+    db3.do(f"PYTHONPATH={EARLIER} {add}")
+    db1.do("polity pause vault")
+    assert "earlier version" in answer(db1, "pin vault --on db3")["error"]
+    db1.do("polity pin vault --on db1; mountpoint /var/vault")
+    db3.do("systemctl restart polity-service@vault")
+    wait_for(lambda: phase(db3, "vault") == "standby", 30, "the earlier standby")
+    assert active(site, "var-vault.mount") == [db1]
+    db3.do(f"PYTHONPATH={EARLIER} polity unpin vault")
+    wait_for(lambda: not active(site, "var-vault.mount"), 30, "the pause")
+    assert not active(site, "vault")
+    db1.do("polity resume vault")
+    running(site, "vault")
+    (site.shared / "earlier").unlink()
