@@ -6,6 +6,7 @@ from math import inf
 from statistics import median_low
 from time import monotonic, time
 
+from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
@@ -73,7 +74,15 @@ def why_not_take_over(report: NodeReport, roles: Collection[str]) -> str:
     A run of an earlier version is in no report, but it needs the same disk.
     """
     causes = [why_unfit(report, work) for work in report.work if work.role in roles]
-    return max(causes, default="") or report.fault
+    return max(causes, default="") or report.fault or why_no_seat(report, roles)
+
+
+def why_no_seat(report: NodeReport, roles: Collection[str]) -> str:
+    """Return why the node's runs would not take the last of these seats of one service, or ""."""
+    needed = max(split_seat(role)[1] for role in roles)
+    runs = [work for work in report.work if work.role in roles and work.is_running]
+    most = max((max(work.seats, split_seat(work.role)[1]) for work in runs), default=needed)
+    return f"its --max is {most}" if most < needed else ""
 
 
 def services_in_use(session: Session, node: str, held: Collection[str]) -> dict[str, str]:

@@ -102,7 +102,7 @@ class Layout:
             return "it is down"
         if node in self._drained:
             return "it is drained"
-        if why := why_not_take_over(self._reports.get(node, NodeReport()), [role]):
+        if why := why_not_take_over(self._reports.get(node, NodeReport()), [role, *self.roles[role]]):
             return f"it is unfit, because {why}"
         if any(work.has_withdrawn for work in self._work_on(role, node)):
             return "it does not stand by"  # its place has not lapsed yet

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from polity_cli.client import uses
 from polity_cli.client.drains import check_undrained
-from polity_cli.client.reports import read_reports, why_not_take_over
+from polity_cli.client.reports import read_reports, why_no_seat, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import unfit_by_role
@@ -89,6 +89,8 @@ def _check_standby(
     for report in read_reports(session, [to], roles={name, base}, deadline=deadline).values():
         if report.disk_fault:
             raise BadInput(f"{to} cannot write, so nothing was transferred: {report.disk_fault}", hint=fix)
+        if why_no_seat(report, {name, base}):
+            raise no_standby(role, to)
         if why := why_not_take_over(report, {name, base}):
             return f"{role} may not start on {to}, because {why}"
     if presence is WaiterPresence.UNKNOWN:

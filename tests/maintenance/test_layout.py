@@ -131,3 +131,11 @@ def test_only_its_home_takes_a_service_to_a_worse_priority():
 def test_a_service_that_has_just_moved_is_awaited(phase):
     (world := World()).report("n1", phase=phase, phase_s=1.0)
     assert world.look().starting == ["web"]
+
+
+def test_a_standby_with_a_lower_max_gets_no_seat():
+    (world := World()).hold("web#2", "n2", LEASED)
+    world.report("n2", phase=Phase.UP, phase_s=60.0, seat="web#2", seats=2)
+    assert not world.look().options["web"].standbys
+    world.report("n3", seats=2)
+    assert world.look().options["web"].standbys == {"n3"}
