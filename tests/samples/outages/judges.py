@@ -165,7 +165,8 @@ def unrest(view: View) -> Iterator[str]:
     reporting = {
         row["node"] for row in view.status["nodes"] if row["has_report"] and row["status"] == "alive"
     }
-    if view.row(COLD).get("state") == "running" and view.runs("db"):
+    has_process = any(view.machines[node].runs_cold_backup for node in view.connected)
+    if (has_process or view.row(COLD).get("state") == "running") and view.runs("db"):
         yield "O5: the cold backup does not end"
     if missing := set(view.connected) - reporting:
         yield f"O5: status has no report of {sorted(missing)}"

@@ -3,12 +3,13 @@
 import re
 import shlex
 import threading
+from glob import glob
 from itertools import chain
 from pathlib import Path
 
 from tests.samples.machine import Host, Site
 from tests.samples.outages import judges
-from tests.samples.outages.view import ADDRESSES, JOBS, MOUNT, SERVICES, Internals, Line, Machine
+from tests.samples.outages.view import ADDRESSES, COLD, JOBS, MOUNT, SERVICES, Internals, Line, Machine
 
 _LOOK_S = 0.1
 """Each service needs three times as long to stop, so a start that does not wait for that is seen."""
@@ -56,6 +57,7 @@ def machine_of(host: Host) -> Machine:
         broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
         job_runs=tuple(read(root / "var/job-runs").split()),
         options=_options_of(root),
+        runs_cold_backup=bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True)),
     )
 
 

@@ -94,6 +94,8 @@ class Machine(NamedTuple):
     """The options of `polity join` that its files amount to."""
     is_on: bool = True
     is_cut: bool = False
+    runs_cold_backup: bool = False
+    """True already before that job has its role."""
 
     def members(self, role: str) -> set[str]:
         return self.ties.get(role, Line()).members
