@@ -122,6 +122,8 @@ class Ties(Simulation):
         self.stops, self.pins, self.replacements = [], 0, 0
         self.pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
         self._untied = script.adopter
+        self._second_copies = set()
+        """The nodes whose work, before `add`, has run beside that of a holder."""
         self._added = set()
         self.disk_pins, self.is_damaged, self._has_disk_pin = 0, False, False
         self._stays_paused, self._resumes, self._commands = False, 0, []
@@ -181,6 +183,8 @@ class Ties(Simulation):
         self.starts.append((machine.node, self.environment.net.now_s))
         if machine.node == self._untied:
             self._untied = ""
+        if self._untied in self._holders():
+            self._second_copies.add(self._untied)
         if self.pinned_to not in (None, machine.node):
             self.accuse(f"G6: the work starts on {machine.node}, but is pinned to {self.pinned_to}")
         if [node for node in self._holders() if node != self._untied] != [machine.node]:
@@ -200,6 +204,8 @@ class Ties(Simulation):
             self.accuse(f"G8: {unit.name} starts on {machine.node}")
 
     def on_double_mount(self, machine):
+        if machine.node in self._second_copies:
+            return
         if not any(incident.kind is Deed.MOUNT for incident in self.script.incidents):
             self.accuse(f"G9: {machine.node} reports a double mount")
 

@@ -76,6 +76,8 @@ class Docker:
             return "web\tshop\t/\tcompose.yaml\tweb" if self.traces else ""
         if verb == "container":
             return json.dumps([self._details()])
+        if verb == "compose":
+            return "services:\n  web:\n    restart: unless-stopped\n"
         assert verb in ("stop", "kill")
         self._set_pid(0)
         return ""
