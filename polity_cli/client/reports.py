@@ -82,7 +82,7 @@ def why_no_seat(report: NodeReport, roles: Collection[str]) -> str:
     needed = max(split_seat(role)[1] for role in roles)
     runs = [work for work in report.work if work.role in roles and work.is_running]
     most = max((max(work.seats, split_seat(work.role)[1]) for work in runs), default=needed)
-    return f"its --max is {most}" if most < needed else ""
+    return f"it does not stand by for seat {needed}" if most < needed else ""
 
 
 def services_in_use(session: Session, node: str, held: Collection[str]) -> dict[str, str]:
