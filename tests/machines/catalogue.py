@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.machines import double_mount, events, san_events
+from tests.machines import double_mount, events, nfs, san_events
 
 _TABLES: list[dict[Any, Any]] = [
     events.EVENTS,
+    nfs.EVENTS,
     san_events.EVENTS,
     double_mount.EVENTS,
 ]
