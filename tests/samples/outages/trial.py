@@ -99,10 +99,13 @@ class Trial:
         _check(judges.judge_step(results, before, self.view))
 
     def heal(self) -> None:
-        """Tries each remedy once."""
-        tried = set()
+        """Tries each remedy once, and again when other errors show: it may have come too early."""
+        tried_by_errors = {}
         patience = Patience(self.patience_s)
         while True:
+            errors = [problem for problem in self.view.problems if problem["level"] == "error"]
+            subjects = frozenset((error["kind"], error["role"]) for error in errors)
+            tried = tried_by_errors.setdefault(subjects, set())
             if action := next((action for action in remedies(self.view) if action not in tried), None):
                 tried.add(action)
                 self.take(Step((action,)), "heal")
