@@ -1,7 +1,7 @@
 """Follows the recipes for PostgreSQL and for a container on emulated machines, and causes faults there.
 
 Prints a line for each event, and exits with 1 at the first that goes wrong. Needs root, two idle cores, what
-`scripts/setup --all` installs, and the packages qemu-system-x86 and qemu-utils.
+`scripts/setup --all` installs, and the packages qemu-system-x86, qemu-utils and tgt.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ def main() -> int:
     for word in given.events:
         if not catalogue.matching([word]):
             parser.error(f"there is no event {word}; --help lists the events")
-    for tool in ("qemu-system-x86_64", "qemu-img", "mmdebstrap", "psql", "e2fsck"):
+    for tool in ("qemu-system-x86_64", "qemu-img", "mmdebstrap", "psql", "tgtd", "e2fsck"):
         if shutil.which(tool, path=ENV["PATH"]) is None:
             sys.exit(f"not here: there is no `{tool}`")
     if reason := obstacle():
         sys.exit(f"not here: {reason}")
 
     image_folder = given.image.resolve()
-    if not (image_folder / "system").exists():
+    if not image.is_current(image_folder):
         print(f"building the image in {image_folder}", flush=True)
         image_folder.mkdir(parents=True, exist_ok=True)
         image.build(image_folder)

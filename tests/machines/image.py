@@ -55,6 +55,11 @@ def address(card: int, number: int) -> str:
     return f"10.0.{card}.{number}"
 
 
+def is_current(folder: Path) -> bool:
+    listing = folder / "packages"
+    return listing.exists() and listing.read_text() == PACKAGES
+
+
 def build(folder: Path) -> None:
     root = folder / "root"
     shutil.rmtree(root, ignore_errors=True)
@@ -62,6 +67,7 @@ def build(folder: Path) -> None:
     run(*bootstrap.split(), root)
     _configure(root)
     _pack(root, folder)
+    (folder / "packages").write_text(PACKAGES)
     shutil.rmtree(root)
 
 

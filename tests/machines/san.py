@@ -15,7 +15,7 @@ _MULTIPATH_CONF = b"""defaults {
     find_multipaths greedy
     path_grouping_policy multibus
     no_path_retry queue
-    uxsock_timeout 6000
+    uxsock_timeout 30000
 }
 blacklist {
     devnode "^vd"
@@ -71,7 +71,7 @@ class SAN(PostgreSQL):
         """Types the recipe's last line again, with this fence."""
         line = self.adapted(recipe_pages.commands(self.page, "Set it up")[-1])
         line = line.replace("--fence disk", f"--fence {fence}")
-        return machine.do(f"{line} --lease {self.lease_s} --timeout 300; sync")
+        return machine.do(f"{line} --lease {self.lease_s} --timeout 60; sync")
 
     # What the disks say, past polity
 

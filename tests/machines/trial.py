@@ -189,12 +189,15 @@ class PostgreSQL(Trial):
 
     def set_up(self) -> None:
         for machine in self.site.machines:
-            machine.do("cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15")
-            verb = "enable" if self.starts_at_boot else "disable"
-            machine.do(f"SYSTEMCTL_SKIP_SYSV=1 systemctl {verb} --no-reload postgresql")
-            self.follow("Check the watchdog", machine)
-            self.follow("Set it up", machine)
+            self.install(machine)
         self.start_client()
+
+    def install(self, machine: Machine) -> None:
+        machine.do("cd /var/lib; test ! -d postgresql-15.old || mv postgresql-15.old postgresql/15")
+        verb = "enable" if self.starts_at_boot else "disable"
+        machine.do(f"SYSTEMCTL_SKIP_SYSV=1 systemctl {verb} --no-reload postgresql")
+        self.follow("Check the watchdog", machine)
+        self.follow("Set it up", machine)
 
     def start_client(self) -> None:
         super().settle()

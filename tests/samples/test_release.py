@@ -55,7 +55,7 @@ def release(tmp_path):
         pytest.skip("a release needs root")
     steps = ("scripts/check", ".ci/run", "scripts/prove", ".venv/bin/python", "scripts/package")
     copies = ("scripts/release", "polity_cli/version.py", "CHANGELOG.md")
-    for name in (*steps, *copies, "bin/qemu-system-x86_64", "bin/qemu-img"):
+    for name in (*steps, *copies, "bin/qemu-system-x86_64", "bin/qemu-img", "bin/tgtd"):
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text('#!/bin/sh\necho "ran $0 $*"\n! echo "$0 $*" | grep -qE "$FAILS"\n')
