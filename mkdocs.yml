@@ -36,6 +36,7 @@ nav:
       - recipes/nightly-job.md
       - recipes/floating-address.md
       - recipes/postgresql.md
+      - recipes/mirror.md
       - recipes/container.md
       - recipes/nfs.md
       - recipes/servers.md

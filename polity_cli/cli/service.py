@@ -8,7 +8,9 @@ from polity_cli.cli.group import GuessingGroup
 from polity_cli.cli.options import CommandGroup
 
 _FUNCTIONS = {
+    "accept-loss": "accept_loss",
     "add": "add",
+    "fence-peer": "fence_peer",
     "list": "list_services",
     "reload": "reload_services",
     "remove": "remove",

@@ -120,6 +120,7 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
         yield from _roles(status["roles"])
         yield _slots(status["slots"])
         yield from _work(status["work"])
+        yield _mirrors(status["work"]["services"])
 
 
 def _work(work: dict[str, Any]) -> Iterator[Metric]:
@@ -145,6 +146,15 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
         for it in work[key][:_MAX_ROLES]:
             since.add_metric([it["name"], it["reason"]], _timestamp(it["since"]) if it["since"] else 0)
         yield since
+
+
+def _mirrors(services: list[dict[str, Any]]) -> Metric:
+    text = "1 if both copies of a mirrored disk are current; else the progress of its resync."
+    synced = _gauge("mirror_synced_ratio", text, labels=("role",))
+    for service in services:
+        if mirror := service.get("mirror"):
+            synced.add_metric([service["role"]], mirror["percent"] / 100)
+    return synced
 
 
 def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:

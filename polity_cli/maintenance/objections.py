@@ -21,6 +21,7 @@ from polity_cli.run.takeover import Lapses
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
 
 # How far a drain has come, as its messages say after the node's name.
@@ -55,7 +56,7 @@ class Objections:
         return (
             self._needed_for_quorum(session, tenures, NOT_DRAINED)
             or self._needed_as_standby(session, tenures)
-            or self._service_not_up_elsewhere(session, tenures)
+            or self._needed_by_reports(session, tenures)
         )
 
     def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -142,10 +143,27 @@ class Objections:
         queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
         return queue is not None and any(place.node == self._node for place in queue.places)
 
-    def _service_not_up_elsewhere(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        """Object while a service is not up on its holder: this node may be the only one that can start it."""
+    def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         reports = read_reports(session, fresh_s=None)
         own_report = reports.pop(self._node, NodeReport())
+        return self._needed_for_mirror(own_report) or self._service_not_up_elsewhere(
+            own_report, reports, tenures
+        )
+
+    def _needed_for_mirror(self, own_report: NodeReport) -> Obstacle | None:
+        """Object while the node has the only current copy, which even a standby may have."""
+        for work in own_report.work:
+            if has_only_copy(self._node, work):
+                return Obstacle(
+                    f"{self._node} {NOT_DRAINED}: it has the only current copy of the disk of {work.role}",
+                    hint="wait until the other half has caught up; `polity status` shows the progress",
+                )
+        return None
+
+    def _service_not_up_elsewhere(
+        self, own_report: NodeReport, reports: Mapping[str, NodeReport], tenures: Mapping[str, Tenure]
+    ) -> Obstacle | None:
+        """Object while a service is not up on its holder: this node may be the only one that can start it."""
         fit_here = {work.role: work for work in own_report.work if _has_no_flaw(work)}
         for node, report in reports.items():
             for work in report.work:

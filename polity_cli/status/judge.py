@@ -16,6 +16,7 @@ from polity_cli.status.judge_holders import row_of, stuck_holders
 from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_maintenance import long_drains, long_pauses, maintenance_rows, pauses_of
+from polity_cli.status.judge_mirrors import with_mirror
 from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import judge_service
 from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
@@ -99,7 +100,7 @@ class _RoleTable:
         self.services.append(row)
         problems += judge_supervisors(facts, self._now_s, self._reports)
         problems += judge_leases(facts, self._now_s)
-        return problems
+        return with_mirror(facts, row, problems)
 
     def _add_job(self, facts: RoleFacts) -> list[Problem]:
         facts = facts._replace(may_be_elsewhere=bool(self._silent))

@@ -34,6 +34,9 @@ class ProblemKind(StrEnum):
     RESTARTED = "restarted"
     OLD_SUPERVISOR = "old_supervisor"
 
+    # Services on a mirrored disk: `judge_mirrors.py`
+    DEGRADED_MIRROR = "degraded_mirror"
+
     # Jobs: `judge_jobs.py`, `schedules.py` and `jobs_with_services.py`
     FAILED = "failed"
     CUT_OFF = "cut_off"

@@ -149,6 +149,16 @@ class JobState(StrEnum):
     OVERRUN = "overrun"
 
 
+class Mirror(NamedTuple):
+    """The mirrored disk of a service. `state` is a value of `MirrorState`."""
+
+    resource: str
+    state: str
+    percent: int
+    only_copy_on: str | None
+    since: str | None
+
+
 # Programs may unpack the next three tuples, so further facts are attributes, as in `os.stat_result`.
 
 
@@ -199,6 +209,7 @@ class Service(_Service):
     members: Sequence[str] = ()
     restarts: int = 0
     pin: "Maintenance | None" = None
+    mirror: Mirror | None = None
 
     def data(self) -> dict[str, object]:
         is_stopped = self.state == ServiceState.STOPPED
@@ -209,6 +220,7 @@ class Service(_Service):
             "is_up": self.is_up,
             "members": list(self.members),
             "restarts": self.restarts,
+            "mirror": self.mirror and self.mirror._asdict(),
         }
 
 

@@ -47,6 +47,13 @@ def is_running() -> bool:
     return os.path.isdir("/run/systemd/system")
 
 
+def is_shutting_down() -> bool:
+    """Return whether systemd says that the machine shuts down."""
+    with suppress(Unfit):
+        return bool(show(["shutdown.target"], ["Job"])[0]["Job"])
+    return False
+
+
 def find_unit(name: str) -> Unit | None:
     """Return the state of a service; None if there is no systemd, or systemd has no such service."""
     if not is_running():

@@ -62,7 +62,7 @@ class _Objections(Objections):
     def _stands_by(self, session: Session, role: str) -> bool:
         return self._node in self._blocks.waiters(role)
 
-    def _service_not_up_elsewhere(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+    def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         pass
 
 

@@ -100,6 +100,15 @@ class WorkReport(NamedTuple):
     disk_sources: tuple[str, ...] = ()
     disk_uuids: tuple[str, ...] = ()
     """`ties.py` writes and reads these four."""
+    mirror: str = ""
+    """The resource of DRBD that --fence disk guards. `mirrors.py` has its states."""
+    mirror_state: str = ""
+    mirror_percent: int = 0
+    mirror_obstacle: str = ""
+    """Why this node's copy could not start."""
+    only_copy_on: str = ""
+    only_copy_at: int = 0
+    """The node with the only current copy, by the voters, and since when."""
     options: tuple[str, ...] = ()
     """What `add` has stored, by `described`. Empty on a node of an earlier version."""
     line: str = ""

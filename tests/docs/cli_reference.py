@@ -44,6 +44,7 @@ _PAGES = {
     "run": "running.md",
     "job add": "jobs.md",
     "service add": "services.md",
+    "service accept-loss": "recipes/mirror.md#accept-a-loss",
     "service unblock": "troubleshooting.md#blocked",
     "clear": "troubleshooting.md#unfit",
     "status": "status.md",

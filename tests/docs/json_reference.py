@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.cli.options import EXIT_CODES
+from polity_cli.wire.mirrors import MirrorState
 from tests.docs.cli_reference import fill
 
 
@@ -188,6 +189,14 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("is_up", "yes/no?", "whether a holder has seen it up; null if the holder reports nothing"),
         _more("members", "[text]", "the addresses and units of `polity service add`"),
         _more("restarts", "count", "restarts in place, in the last ten minutes"),
+        _more("mirror", "mirror?", "the disk that DRBD mirrors, with `--fence disk`"),
+    ),
+    "mirror": (
+        _more("resource", "text"),
+        _more("state", "|".join(MirrorState), "as the half that is worse off reports it"),
+        _more("percent", "count", "100 if both copies are current; else the progress of a resync"),
+        _more("only_copy_on", "text?", "the node with the only current copy"),
+        _more("since", "text?", "since when it has that"),
     ),
     "work event": (Key("seen", "text", "its time"), Key("node", "text"), Key("text", "text")),
     "pinned seat": (Key("role", "text"), Key("node", "text")),
@@ -514,6 +523,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("cleared", "[text]", "the nodes that have forgotten something"),
         Key("silent", "[text]", "the nodes whose agents have not answered"),
     ),
+    "service accept-loss": (Key("outcome", "accepted|not_stale"), Key("role", "text"), Key("node", "text")),
     "service unblock": (
         Key("outcome", "unblocked|not_blocked", ""),
         Key("role", "text", ""),

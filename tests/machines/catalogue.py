@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.machines import double_mount, events, nfs, san_events
+from tests.machines import double_mount, events, mirror, nfs, san_events
 
 _TABLES: list[dict[Any, Any]] = [
     events.EVENTS,
     nfs.EVENTS,
     san_events.EVENTS,
     double_mount.EVENTS,
+    mirror.EVENTS,
 ]
 
 NAMES = {

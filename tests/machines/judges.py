@@ -60,6 +60,8 @@ class Client:
 
     def __init__(self, site: Site, holder: Machine) -> None:
         self._site = site
+        self.given_up: set[str] = set()
+        """The keys whose loss a person has accepted."""
         # Random keys: a database that has lost its last rows would use their serial numbers again.
         _sql(
             holder,
@@ -83,7 +85,7 @@ class Client:
         until(lambda: len(self.confirmed()) > before + 2, "new commits")
 
     def check(self, holder: Machine) -> None:
-        confirmed = self.confirmed()
+        confirmed = self.confirmed() - self.given_up
         lost = confirmed - set(_sql(holder, "SELECT string_agg(key::text, ' ') FROM orders").split())
         assert not lost, f"{len(lost)} of {len(confirmed)} confirmed commits are lost"
 

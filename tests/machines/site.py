@@ -51,7 +51,7 @@ class Machine:
         run("truncate", "--size=300M", self.own_disk)
         self.is_paused = False
         self._qemu: subprocess.Popen[str] | None = None
-        run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", site.image / "system", self._disk)
+        self.erase_system()
         for card in image.CARDS:
             tap = f"{self.name}-{card}"
             site.network.ip(f"tuntap add {tap} mode tap", f"link set {tap} master switch{card} up")
@@ -64,6 +64,9 @@ class Machine:
     def was_reset(self) -> bool:
         """QEMU ends at a reset, and the machine stays off until `switch_on`."""
         return self._qemu is not None and not self.is_on and b"Power down" not in self._console.read_bytes()
+
+    def erase_system(self) -> None:
+        run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", self._site.image / "system", self._disk)
 
     def switch_on(self) -> None:
         site = self._site

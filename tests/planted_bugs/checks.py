@@ -11,7 +11,10 @@ from itertools import count
 from pathlib import Path
 from typing import ClassVar, NamedTuple
 
+from polity_cli.units.storage.mirror.rules import Current
 from tests.judges.operation import Violation
+from tests.mirror import model as mirror_model
+from tests.mirror import simulation as mirror_simulation
 from tests.model.ids import Order
 from tests.model.operations.transitions import ALL, Assumptions
 from tests.model.parallel import Case, space_of
@@ -197,6 +200,31 @@ class RandomRuns:
         return Finding(f"{self.most:,} schedules")
 
 
+class MirrorRuns(Runs):
+    """Simulates written incidents on a mirrored disk."""
+
+    def play(self) -> None:
+        mirror_simulation.play(self.schedule)
+
+
+@dataclass(frozen=True)
+class MirrorModel:
+    """Searches the rules of a mirror's mark, with these faults."""
+
+    faults: tuple[str, ...]
+    mark: Current = Current.BOTH
+    """At the start. OWN is the moment after a resync."""
+
+    name: ClassVar = "model of a mirror"
+    breaks: ClassVar = ""
+
+    def run(self, *, with_trace: bool = True) -> Finding:
+        try:
+            return Finding(f"{mirror_model.search(self.faults, self.mark):,} states")
+        except Violation as violation:
+            return Finding("one search", str(violation))
+
+
 @dataclass(frozen=True)
 class RandomTies:
     """Simulates random schedules of a tie's members, until one breaks this claim.
@@ -219,4 +247,4 @@ class RandomTies:
         return Finding(f"{self.most:,} schedules")
 
 
-Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns | RandomTies
+Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns | RandomTies | MirrorModel

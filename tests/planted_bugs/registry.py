@@ -56,6 +56,7 @@ def all_bugs() -> dict[str, Bug]:
         "holder",
         "outside_work",
         "running_work",
+        "mirrors",
         "ties",
         "members",
         "reservations",

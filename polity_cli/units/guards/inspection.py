@@ -91,7 +91,9 @@ def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:
         yield from storage_of(definition).flaws()
         return
     with suppress(Unfit, OSError):  # most disks cannot fence
-        if definition.mounts and storage_of(definition).is_fenced():
+        storage = storage_of(definition)
+        yield from storage.flaws_without_fence()
+        if definition.mounts and storage.is_fenced():
             text = "--fence disk is in force on the disk, which may refuse this node with its other fence"
             hint = "give the same `polity service add` on each node, while all nodes answer"
             yield Flaw(Effect.DOUBTFUL, text, hint)

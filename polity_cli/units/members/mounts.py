@@ -3,6 +3,7 @@
 import errno
 import os
 import re
+import signal
 import stat
 from collections.abc import Iterable
 from contextlib import suppress
@@ -104,6 +105,20 @@ class Mount:
                 processes.signal_all(users, signal_number)
             for point in reversed(points):
                 _try_to_unmount(point, namespace)
+
+    def kill_users(self) -> None:
+        """Send KILL to each user in any namespace, without touching a file system that may be frozen."""
+        killed: set[int] = set()
+        while users := self._users() - killed:
+            processes.signal_all(users, signal.SIGKILL)
+            killed |= users
+
+    def _users(self) -> set[int]:
+        users: set[int] = set()
+        for namespace in mount_table.namespaces():
+            if points := self._copies_in(namespace):
+                users.update(pid for pid in namespace.pids if _may_evict(pid, points))
+        return users
 
     def _devices(self) -> list[str]:
         if self.source.startswith("/"):

@@ -89,6 +89,22 @@ class Removal:
             if self._steps.killed:
                 logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
 
+    def silence(self) -> None:
+        """Return once no process can tell a client of a write to the mounts. Raises Unfit, OSError.
+
+        The addresses go too, because the kernel's NFS server has no process to kill.
+        """
+        members = self._members
+        if not members.states:
+            raise Unfit(self.left)
+        self.kill()
+        members.address_keeper.remove()
+        if address := members.address_keeper.presence():
+            raise Unfit(address)
+        members.kill()
+        for unit in members.definition.mounts:
+            members.mount(unit).kill_users()
+
     def forgive(self) -> None:
         """Take a person's word in place of the stop commands. All that can be seen is still checked."""
         self._steps.is_forgiven = True

@@ -1,11 +1,12 @@
 """What the commands do for `--fence disk`: admit it, try it, and undo it on the last node that had it."""
 
 import os
+from contextlib import suppress
 
 from polity_cli.client.reports import read_reports
 from polity_cli.client.retirement import silent_nodes
 from polity_cli.client.session import Session
-from polity_cli.errors import PolityError, StillWorking
+from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units.definition import Definition, Fence
@@ -18,7 +19,9 @@ _BY_HAND = 'See "Freeing a disk" in the manual.'
 
 def admit(node: str, before: Definition, after: Definition) -> list[str]:
     """Raise BadInput or Unfit if a line would newly rely on storage that cannot fence. Returns warnings."""
-    if after.fence != Fence.DISK or (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
+    if after.fence != Fence.DISK:
+        return _risks_without_fence(after)
+    if (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
         return []
     if os.geteuid():
         return ["the disk was not checked, which needs root"]
@@ -28,6 +31,12 @@ def admit(node: str, before: Definition, after: Definition) -> list[str]:
             "a node with another fence may be unable to take over, so give this line on each node"
         )
     return warnings
+
+
+def _risks_without_fence(definition: Definition) -> list[str]:
+    with suppress(Unfit):
+        return [f"{flaw.text}; {flaw.hint}" for flaw in storage_of(definition).flaws_without_fence()]
+    return []
 
 
 def leave(line: Line, definition: Definition, *, had_fence: bool) -> str:

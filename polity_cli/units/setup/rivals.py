@@ -1,5 +1,6 @@
 """Asks the other nodes whether a job has the role of a new tie, or another role its disk or address."""
 
+import os
 from collections.abc import Collection, Iterator, Mapping
 
 from polity_cli.client import uses
@@ -13,6 +14,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, Fence, is_mount
 from polity_cli.units.members import disks
+from polity_cli.units.setup import mirrors
 from polity_cli.units.tie import Tie
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
 from polity_cli.wire.ties import Findings, Holdings, Match, Overlap, ties_by_role
@@ -38,6 +40,8 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
     exclusive = (*definition.addresses, *definition.mounts)
     if not exclusive:
         return []
+    if os.geteuid() == 0 and (resource := mirrors.resource_of(definition)):
+        mirrors.check_name(role, resource.name, ties)
     warnings = list(check_members(_report_of(role, definition), ties, known))
     # A node that has left may only be rebooting.
     silent = {node.name for node in session.members()} - {session.node, *reports}

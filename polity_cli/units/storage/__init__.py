@@ -2,5 +2,5 @@
 
 `interface.py` says what polity asks of a kind of storage, and `registry.py` chooses the kind. `devices.py`
 finds the disks. `shared.py` is a disk that all nodes reach: `reservations.py` has its rules, and `scsi.py`
-its commands.
+its commands. `mirror/` is a disk that DRBD mirrors.
 """

@@ -41,6 +41,8 @@ class Storage(ABC):
     """A call that takes longer counts as hanging: a standby is unfit, and a start fails."""
     needs_release = False
     """Whether a stop waits for `release`, and so for any call that hangs."""
+    predicts_failures = False
+    """Whether `check_standby` finds what has ended a term, so that this counts as no failed start."""
 
     # For commands and the inspection
 
@@ -50,6 +52,10 @@ class Storage(ABC):
 
     def flaws(self) -> Iterator[Flaw]:
         """Yield what is wrong with the set-up of a standing tie."""
+        yield from ()
+
+    def flaws_without_fence(self) -> Iterator[Flaw]:
+        """Yield what a tie with another fence risks on this storage."""
         yield from ()
 
     @abstractmethod
@@ -84,8 +90,14 @@ class Storage(ABC):
         A program that has inherited running members calls this without `take`.
         """
 
-    def assist_stop(self, client: Client) -> None:  # noqa: B027 - most storage has nothing to do
-        """Do what the members need in order to stop. This is repeated until they are gone."""
+    def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:  # noqa: B027 - it is optional
+        """Do what the members need in order to stop. This is repeated until they are gone.
+
+        For `silence`, see `Removal.silence`.
+        """
 
     def release(self, client: Client) -> None:  # noqa: B027
         """End this node's use of the storage after any stop. The work lock stays until this returns."""
+
+    def prepare_shutdown(self) -> None:  # noqa: B027
+        """Take leave of other nodes. This follows `release` if the machine shuts down."""

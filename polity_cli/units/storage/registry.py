@@ -1,10 +1,17 @@
 """Chooses the kind of storage for a tie."""
 
+from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
+from polity_cli.units.members import disks
 from polity_cli.units.storage.interface import Storage
+from polity_cli.units.storage.mirror import resources
+from polity_cli.units.storage.mirror.storage import Mirror
 from polity_cli.units.storage.shared import SharedDisks
 
 
 def storage_of(definition: Definition) -> Storage:
     """Return the storage below the mounts, whichever fence the line has. May hang. Raises Unfit."""
-    return SharedDisks(definition)
+    mirrored: set[str] = set()
+    for state in systemd.show(definition.mounts, ["What"]):
+        mirrored.update(resources.devices_below(disks.path_of(state["What"])))
+    return Mirror(definition, sorted(mirrored)) if mirrored else SharedDisks(definition)

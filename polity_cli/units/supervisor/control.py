@@ -84,10 +84,7 @@ class Control:
         if noted := read(_cause_file(self._tie)):
             note_stop_cause(self._tie, "")  # the command may have been killed, and this process lives on
             return noted
-        with suppress(Unfit):
-            if systemd.show(["shutdown.target"], ["Job"])[0]["Job"]:
-                return reasons.SHUTDOWN
-        return reasons.BY_PERSON
+        return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_PERSON
 
     def announce(self) -> None:
         """Tell the command that has ordered the replacement that the new program is at work."""

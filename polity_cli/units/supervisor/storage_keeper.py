@@ -1,6 +1,7 @@
 """Drives the storage of `--fence disk` in one thread, so that storage that hangs delays no deadline."""
 
 from concurrent.futures import Future
+from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from math import inf
@@ -9,6 +10,7 @@ from typing import NamedTuple
 from polity_cli.errors import Busy, NoQuorum, PolityError, Unfit
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -53,7 +55,7 @@ class _Shift:
 
 
 class StorageKeeper:
-    """No public method waits. With another fence there is no thread, and nothing is ever in the way."""
+    """Only `finish` waits. With another fence there is no thread, and nothing is ever in the way."""
 
     def __init__(self, node: Node, custody: Custody) -> None:
         self._node = node
@@ -91,7 +93,8 @@ class StorageKeeper:
         is_at_work = holds and (shift.result.is_done or shift.is_adopted)
         if self._hangs and not is_at_work:
             flaw = _HANGS
-        return Trouble(flaw.text, flaw.hint) if flaw else None
+        is_excused = (self._storage or Storage).predicts_failures
+        return Trouble(flaw.text, flaw.hint, is_excused) if flaw else None
 
     def after_members(self, stop: StopFacts) -> StopFacts:
         """Return how far a stop has come, with the release of the storage as its last step."""
@@ -122,6 +125,12 @@ class StorageKeeper:
             self._thread = self._node.in_background("storage", self._serve)
         elif self._thread.done():
             self._thread.result()
+
+    def finish(self) -> None:
+        """Tell the storage of a shutdown, once the loop has ended without members."""
+        if self._storage is not None and self._storage.needs_release and systemd.is_shutting_down():
+            with suppress(PolityError, OSError):
+                self._storage.prepare_shutdown()
 
     def _duty_in(self, mode: Mode) -> _Duty:
         if mode in (Mode.RUNNING, Mode.PINNED):
@@ -194,7 +203,8 @@ class StorageKeeper:
                 storage.take(shift.access, is_in_use=shift.is_adopted)
                 return _Result(is_done=True), RETRY_S
             case _Duty.ASSIST_STOP:
-                storage.assist_stop(client)
+                if removal := self._node.group.removal:
+                    storage.assist_stop(client, removal.silence)
                 return _Result(), RETRY_S
             case _Duty.RELEASE:
                 storage.release(client)

@@ -107,6 +107,7 @@ class Supervisor:
         ended = self._state.stopping.ended
         if not ended.may_run_on:
             self._node.group.tidy_up()
+            self._storage.finish()
             return
         if self._role.renewals is not None:
             self._role.releasing(ended).work(Stop())

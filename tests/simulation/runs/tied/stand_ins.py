@@ -62,6 +62,9 @@ class Mount:
         """A simulated service opens its files at its start, and so never below its mount."""
         return False
 
+    def kill_users(self):
+        """Only the services use a simulated mount."""
+
     def evict(self, signal_number):
         self._machine.evict(self._unit)
 

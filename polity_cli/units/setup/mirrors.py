@@ -1,0 +1,79 @@
+"""What the commands do for a mirrored disk: compare its name among the nodes, and accept a loss."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput, StillWorking, Unfit
+from polity_cli.run.work_lock import node_with_work
+from polity_cli.system.clock import Deadline, utc
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.storage import registry
+from polity_cli.units.storage.mirror import drbd, marks, rules
+from polity_cli.units.storage.mirror.marks import Copy, Mark
+from polity_cli.units.storage.mirror.resources import Resource
+from polity_cli.units.storage.mirror.rules import Current
+from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.wire.mirrors import has_mirror
+from polity_cli.wire.report import WorkReport
+
+
+def resource_of(definition: Definition) -> Resource | None:
+    """Return the resource that a line guards with --fence disk, if there is one. Raises Unfit."""
+    storage = registry.storage_of(definition) if definition.fence == Fence.DISK else None
+    return storage.resource() if isinstance(storage, Mirror) else None
+
+
+def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkReport]]) -> None:
+    """Raise BadInput unless role and resource go together on the other nodes: the mark has that name."""
+    for other_role, works in ties.items():
+        for node, work in works.items():
+            if has_mirror(work) and (other_role == role) != (work.mirror == resource):
+                raise BadInput(
+                    f"{other_role} has the mirror {work.mirror} on {node}, and {role} has {resource} here",
+                    hint="give both halves the same role and resource, and each mirror names of its own",
+                )
+
+
+class Loss(NamedTuple):
+    """What a start on `copy` would lose, as of this `mark`."""
+
+    mark: Mark
+    copy: Copy
+    text: str
+
+    def accept(self, session: Session) -> None:
+        """Make this copy the current one. Raises PolityError."""
+        marks.write(session, self.mark, Current.ACCEPTED, self.copy)
+
+
+def find_loss(session: Session, role: str, resource: Resource, deadline: Deadline) -> Loss | None:
+    """Return None if this node's copy can start without a loss. Raises PolityError if it cannot at all."""
+    mark = marks.read(session, resource.name)
+    half = drbd.observe(resource.minor)
+    if not half.is_usable:
+        raise Unfit(
+            f"{session.node} has no complete copy of {resource.name}: its disk is {half.disk}",
+            hint="bring the other node back, or make a new mirror and restore a backup",
+        )
+    try:
+        copy = Copy(session.node, drbd.disk_id(resource.options["disk"]))
+    except OSError as error:
+        raise Unfit(
+            f"the disk of {resource.name} cannot be read: {error}", hint="see the kernel's log"
+        ) from None
+    if rules.may_promote(mark.seen_by(copy), half):
+        return None
+    lock = lock_of(session.name_of(role, deadline=deadline))
+    worker = node_with_work(session, lock, session.tenure_of(lock, deadline=deadline), deadline)
+    if worker not in (None, session.node):
+        raise StillWorking(
+            f"nothing was done: {worker} may still run {role}",
+            hint=f"if it is dead, wait for its lease, or see `polity service unblock {shell_word(role)}`",
+        )
+    since_at = marks.since(session, mark)
+    if mark.seen_by(copy) is Current.OTHER and since_at:
+        return Loss(mark, copy, f"all that {mark.node} has written to {resource.name} since {utc(since_at)}")
+    return Loss(mark, copy, f"all that the other node may have written to {resource.name} alone")

@@ -1,0 +1,6 @@
+"""`--fence disk` on a disk that DRBD mirrors. DRBD copies the blocks, and polity says which half may work.
+
+`rules.py` decides, from what `drbd.py` sees and from the voters' mark (`marks.py`). `storage.py` and
+`keeper.py` follow the rules in the supervisor, and `handler.py` when DRBD asks. `resources.py` checks the
+configuration, and `findings.py` words the state for people.
+"""

@@ -1,0 +1,86 @@
+"""Reads the state of DRBD 8.4 from the kernel, and runs the programs of drbd-utils."""
+
+import os
+import re
+import struct
+
+from polity_cli.system import systemd
+from polity_cli.system.unit_files import read
+from polity_cli.units.storage.devices import program
+from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
+
+_STATUS = "/proc/drbd"
+_ANSWER_S = 60.0
+"""A promotion waits for DRBD's time-out, and then for the handler."""
+_BLOCK = 4096
+_METADATA = struct.Struct(">40xQ12xI")
+"""`device_uuid` and `magic` of the kernel's `meta_data_on_disk`, which is in the last whole block."""
+_MAGICS = (0x8374026B, 0x8374026C)
+_CONNECTED = re.compile(r"Connected|.*Sync.*|WFBitMap.|Verify.|Ahead|Behind")
+_DEVICE = re.compile(
+    r"cs:(?P<link>\w+) ro:(?P<role>\w+)/(?P<peer>\w+) ds:(?P<disk>\w+)/(?P<peer_disk>\w+) . (?P<io>[rs])"
+)
+
+
+def status() -> str:
+    """Return the kernel's text, which costs no process, and waits for no lock that a promotion holds."""
+    return read(_STATUS)
+
+
+def run(name: str, *words: str, timeout_s: float = _ANSWER_S) -> str:
+    """Run a program, and return its output. Raises Unfit."""
+    package = "kmod" if name == "modprobe" else "drbd-utils"
+    return systemd.run(program(name, package), *words, timeout_s=timeout_s)
+
+
+def version() -> str:
+    """Return the version of the kernel's module, which this loads if need be. Raises Unfit."""
+    if not status():
+        run("modprobe", "drbd")
+    return status().removeprefix("version: ").partition(" ")[0]
+
+
+def has_primary() -> bool:
+    """Return whether any device is primary on this node."""
+    return " ro:Primary/" in status()
+
+
+def observe(minor: int) -> Half:
+    """Return the state of a device."""
+    blocks = re.split(r"(?m)^ *(?=\d+: cs:)", status())
+    block = next((block for block in blocks if block.startswith(f"{minor}: ")), "")
+    found = _DEVICE.search(block)
+    if found is None:
+        return Half()
+    progress = re.search(r"sync'ed: *(\d+)", block)
+    return Half(
+        link=_link(found["link"]),
+        disk=_disk_state(found["disk"]),
+        peer_disk=_disk_state(found["peer_disk"]),
+        is_primary=found["role"] == "Primary",
+        is_peer_primary=found["peer"] == "Primary",
+        is_frozen=found["io"] == "s",
+        synced_percent=int(progress[1]) if progress else 0,
+    )
+
+
+def _link(state: str) -> Link:
+    if state == "StandAlone":
+        return Link.STANDALONE
+    return Link.CONNECTED if _CONNECTED.fullmatch(state) else Link.CONNECTING
+
+
+def _disk_state(state: str) -> DiskState:
+    """A disk that is attaching, negotiating or failed counts as absent."""
+    return DiskState(state) if state in list(DiskState) else DiskState.DISKLESS
+
+
+def disk_id(disk: str) -> str:
+    """Read the random number in the metadata. drbdmeta refuses an attached disk. Raises OSError."""
+    with open(disk, "rb", buffering=0) as file:
+        offset = (file.seek(0, os.SEEK_END) // _BLOCK - 1) * _BLOCK
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # DRBD writes past the cache
+        number, magic = _METADATA.unpack(os.pread(file.fileno(), _METADATA.size, offset))
+    if magic not in _MAGICS:
+        raise OSError(f"{disk} has no metadata of DRBD 8.4")
+    return f"{number:016X}"

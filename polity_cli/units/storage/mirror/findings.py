@@ -1,0 +1,73 @@
+"""Words the state of a half, for the node's report."""
+
+from typing import NamedTuple
+
+from polity_cli.system.clock import utc
+from polity_cli.units.storage.mirror import rules
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, Link
+from polity_cli.wire.mirrors import MirrorState
+from polity_cli.wire.ties import Effect, Flaw
+
+
+class View(NamedTuple):
+    """A half, and what the mark has last said. `current` is None until the voters have answered."""
+
+    resource: str
+    half: Half
+    current: Current | None = None
+    only_copy_on: str = ""
+    since_at: int = 0
+    is_disk_replaced: bool = False
+    """Whether the mark names this node, but another disk."""
+
+    @property
+    def may_promote(self) -> bool:
+        return self.current is not None and rules.may_promote(self.current, self.half)
+
+
+def fields_of(view: View, *, is_stalled: bool = False) -> dict[str, object]:
+    return {
+        "mirror": view.resource,
+        "mirror_state": str(MirrorState.FROZEN if is_stalled else _state_of(view.half)),
+        "mirror_percent": view.half.synced_percent,
+        "mirror_obstacle": "" if view.may_promote else obstacle(view).text,
+        "only_copy_on": view.only_copy_on,
+        "only_copy_at": view.since_at,
+    }
+
+
+def _state_of(half: Half) -> MirrorState:
+    cases = {
+        MirrorState.DOWN: half.link is Link.DOWN,
+        MirrorState.DISKLESS: half.disk is DiskState.DISKLESS,
+        MirrorState.DISCONNECTED: not half.is_connected,
+        MirrorState.PEER_DISKLESS: half.peer_disk is DiskState.DISKLESS,
+        MirrorState.IN_SYNC: half.is_in_sync,
+        MirrorState.SENDING: half.is_up_to_date,
+        MirrorState.RECEIVING: half.is_peer_up_to_date,
+    }
+    return next((state for state, applies in cases.items() if applies), MirrorState.INCOMPLETE)
+
+
+def obstacle(view: View) -> Flaw:
+    """Say why a half cannot work."""
+    return Flaw(Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do")
+
+
+def _cause(view: View) -> str:
+    name = view.resource
+    half = view.half
+    since = f" since {utc(view.since_at)}" if view.since_at else ""
+    if half.disk is DiskState.DISKLESS:
+        return f"DRBD has no disk for {name}"
+    if view.is_disk_replaced:
+        return f"the only current copy of {name}{since} is on a former disk of {view.only_copy_on}"
+    if view.current is Current.OTHER:
+        return f"only {view.only_copy_on} has had a current copy of {name}{since}"
+    if not half.is_usable:
+        return f"its copy of {name} is incomplete"
+    if not half.is_up_to_date:
+        return f"its copy of {name} may be stale, and DRBD has not yet compared it with the other"
+    if view.may_promote:
+        return f"{name} is no longer primary"
+    return f"the voters have not said which copy of {name} is current"

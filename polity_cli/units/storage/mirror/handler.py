@@ -1,0 +1,91 @@
+"""Answers DRBD's question whether this half may work without its peer.
+
+The writes are frozen meanwhile, and a promotion holds DRBD's locks. So the handler runs no program: it gets
+all that it needs from a note of the supervisor, which also outlasts that process.
+"""
+
+import json
+import os
+from typing import NamedTuple
+
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import files
+from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.stop import Stop
+from polity_cli.system.unit_files import read
+from polity_cli.units.storage.mirror import drbd, marks, rules
+from polity_cli.units.storage.mirror.marks import Copy
+from polity_cli.units.storage.mirror.rules import Current
+
+FOLDER = "/run/polity-mirror"
+_FIRST_RETRY_S = 0.1
+"""Clients wait meanwhile."""
+_LONGEST_RETRY_S = 1.0
+"""Hooks bear one query a second."""
+
+
+class Note(NamedTuple):
+    """A later version reads this after an upgrade. `role` is empty once the mirror has no tie."""
+
+    resource: str
+    minor: int
+    disk_id: str
+    role: str
+
+    def save(self) -> None:
+        os.makedirs(FOLDER, exist_ok=True)
+        files.replace(f"{FOLDER}/{self.resource}", json.dumps(self._asdict()).encode(), 0o644)
+
+    @staticmethod
+    def load(resource: str) -> "Note":
+        """Raises Unfit."""
+        text = read(f"{FOLDER}/{resource}")
+        if not text:
+            raise Unfit(f"no service with --fence disk has used the resource {resource!r} since the boot")
+        data = json.loads(text)
+        return Note(*(data[field] for field in Note._fields))
+
+
+def answer(client: Client, note: Note) -> str:
+    """Win the mark and return "", or return why not. While writes are frozen, this waits for a quorum."""
+    failures = 0
+    while True:
+        try:
+            with client.session(limit_s=QUERY_TIMEOUT_S) as session:
+                return win(session, note)
+        except PolityError as error:
+            if not drbd.observe(note.minor).is_frozen:  # DRBD has its peer again, or repeats a promotion
+                return str(error)
+        failures += 1
+        Stop().wait(backoff_s(failures, _FIRST_RETRY_S, _LONGEST_RETRY_S))
+
+
+def win(session: Session, note: Note) -> str:
+    """Make one attempt of `answer`. Raises PolityError.
+
+    A mark that names this copy already needs a new term too, because its release may be in flight.
+    """
+    if not has_lock(session, note):
+        return f"{session.node} does not have the work lock of {note.role}"
+    copy = Copy(session.node, note.disk_id)
+    mark = marks.read(session, note.resource)
+    half = drbd.observe(note.minor)
+    if half.is_connected:
+        return "the peer is back"
+    if not rules.may_work_alone(mark.seen_by(copy), half):
+        return "its copy may be stale"
+    marks.write(session, mark, Current.OWN, copy)
+    return ""
+
+
+def has_lock(session: Session, note: Note) -> bool:
+    """Return whether this node may try. A deposed node that won the mark would only shut the holder out."""
+    if not note.role:
+        return True
+    deadline = Deadline(QUERY_TIMEOUT_S)
+    lock = lock_of(session.name_of(note.role, deadline=deadline))
+    return session.tenure_of(lock, deadline=deadline).holder == session.node

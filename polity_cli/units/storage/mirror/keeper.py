@@ -1,0 +1,143 @@
+"""Keeps one half of a mirror up and connected, and the mark true. One thread of the supervisor calls this."""
+
+from contextlib import suppress
+from math import inf
+
+from polity_cli.client.client import Client
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import boottime_s
+from polity_cli.system.log import logger
+from polity_cli.units.storage.mirror import drbd, handler, marks, rules
+from polity_cli.units.storage.mirror.findings import View
+from polity_cli.units.storage.mirror.handler import Note
+from polity_cli.units.storage.mirror.marks import Copy
+from polity_cli.units.storage.mirror.resources import Resource
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, Link
+
+_SETTLING_S = 15.0
+"""After a change, each check reads the mark for so long. The other half may notice it a time-out later."""
+_DEGRADED_S = 5.0
+"""Between two readings of the mark, and between two repairs, while something is wrong."""
+_AT_REST_S = 30.0
+"""Between two readings otherwise, which only a very late write can make differ."""
+_HANDLER_S = 30.0
+"""A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
+
+
+class Keeper:
+    def __init__(self, resource: Resource, role: str) -> None:
+        self.resource = resource
+        self.view = View(resource.name, Half())
+        self.repair_error = ""
+        self._note = Note(resource.name, resource.minor, "", role)
+        self._changed_s = -inf
+        self._read_s = -inf
+        self._repaired_s = -inf
+        self._frozen_since_s = inf
+
+    @property
+    def frozen_s(self) -> float:
+        """How long the writes have been frozen."""
+        return max(0.0, boottime_s() - self._frozen_since_s)
+
+    def observe(self) -> Half:
+        """Return the state of DRBD now. Raises OSError."""
+        half = drbd.observe(self.resource.minor)
+        earlier = self.view.half
+        if half.disk is not DiskState.DISKLESS and (half.disk is not earlier.disk or not self._note.disk_id):
+            self._identify_disk()
+        if half._replace(synced_percent=0) != earlier._replace(synced_percent=0):
+            logger.debug("%s: DRBD shows %s", self.resource.name, half)
+            self._changed_s = boottime_s()
+        self._frozen_since_s = min(self._frozen_since_s, boottime_s()) if half.is_frozen else inf
+        self.view = self.view._replace(half=half)
+        return half
+
+    def _identify_disk(self) -> None:
+        """Leave the handler its note. A disk that is just failing keeps its number, and stops no work."""
+        try:
+            disk_id = drbd.disk_id(self.resource.options["disk"])
+        except OSError:
+            if self._note.disk_id:
+                return
+            raise
+        note = self._note._replace(disk_id=disk_id)
+        note.save()
+        self._note = note
+
+    def check(self, client: Client, *, is_working: bool) -> View:
+        """Do what is due. Without a quorum the halves still connect, but none discards anything."""
+        half = self.observe()
+        is_apart = half.link in (Link.DOWN, Link.STANDALONE)
+        needs_repair = is_apart and boottime_s() >= self._repaired_s + _DEGRADED_S
+        current = Current.UNKNOWN
+        if needs_repair or self._is_reading_due():
+            with suppress(PolityError):
+                current = self.update_mark(client, is_working=is_working)
+        if needs_repair:
+            self._repair(current)
+        elif not is_apart:
+            self.repair_error = ""
+        return self.view
+
+    def _is_reading_due(self) -> bool:
+        now_s = boottime_s()
+        if self.view.current is None or self._read_s < self._changed_s + _SETTLING_S:
+            return True
+        is_at_rest = self.view.half.is_in_sync and self.view.current is Current.BOTH
+        return now_s >= self._read_s + (_AT_REST_S if is_at_rest else _DEGRADED_S)
+
+    def update_mark(self, client: Client, *, is_working: bool) -> Current:
+        """Read the mark, then observe DRBD, and write what follows. Raises PolityError."""
+        with client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            mark = marks.read(session, self.resource.name)
+            half = self.observe()
+            copy = Copy(session.node, self._note.disk_id)
+            if value := rules.next_mark(mark.seen_by(copy), half, is_working=is_working):
+                mark = marks.write(session, mark, value, copy)
+                which = "both copies are" if value is Current.BOTH else "only this copy is"
+                logger.info("%s: %s current", self.resource.name, which)
+            is_same = mark.node == self.view.only_copy_on
+            since_at = self.view.since_at if is_same else marks.since(session, mark)
+        current = mark.seen_by(copy)
+        is_replaced = current is Current.OTHER and mark.node == copy.node
+        self.view = View(self.resource.name, half, current, mark.node, since_at, is_replaced)
+        self._read_s = boottime_s()
+        return current
+
+    def _repair(self, current: Current) -> None:
+        half = self.view.half
+        if half.link is Link.DOWN:
+            words = ["adjust"]  # unlike `up`, it completes an earlier attempt
+        elif half.link is not Link.STANDALONE or (half.is_primary and current is Current.OTHER):
+            return
+        elif rules.must_discard(current, half):
+            words = ["connect", "--discard-my-data"]
+        else:
+            words = ["connect"]
+        if not self.repair_error:
+            logger.info("runs `drbdadm %s %s`", " ".join(words), self.resource.name)
+        try:
+            drbd.run("drbdadm", *words, self.resource.name)
+            self.repair_error = ""
+        except Unfit as error:
+            self.repair_error = str(error)
+        self._repaired_s = boottime_s()
+        self.observe()
+
+    def may_thaw(self, client: Client) -> bool:
+        """Return whether a quorum would let the frozen writes complete. Stand in for an overdue handler."""
+        with suppress(PolityError), client.session(limit_s=QUERY_TIMEOUT_S) as session:
+            if self.frozen_s < _HANDLER_S:
+                mark = marks.read(session, self.resource.name)
+                current = mark.seen_by(Copy(session.node, self._note.disk_id))
+                return handler.has_lock(session, self._note) and rules.may_work_alone(current, self.observe())
+            if not handler.win(session, self._note):
+                self.command("resume-io")  # only this thread could release the mark meanwhile
+                return True
+        return False
+
+    def command(self, name: str, *options: str) -> None:
+        """Run a command of drbdsetup, which works even while DRBD's files have an error. Raises Unfit."""
+        drbd.run("drbdsetup", name, str(self.resource.minor), *options)

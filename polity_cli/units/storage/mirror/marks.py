@@ -1,0 +1,96 @@
+"""Keeps the mark of a mirror in a reserved role, which is named after DRBD's resource.
+
+- Its name has the prefix of work locks, so no version lets a user list, recall or forget it.
+- Its holder is a copy, and no node: a drain leaves it alone, and a new disk does not inherit it.
+- It never becomes vacant, because only a transfer can demand a term.
+- Its claim has a prefix. A rescue replaces all claims, and so makes the mark unknown.
+"""
+
+from itertools import takewhile
+from typing import NamedTuple
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import Busy
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system.clock import Deadline
+from polity_cli.units.storage.mirror.rules import Current
+
+_BOTH = "(both)"
+_BY_RULE = b"\xa7mir"
+_BY_PERSON = b"\xa7los"
+_REASONS = {
+    Current.BOTH: "both copies are current",
+    Current.OWN: "the other copy falls behind",
+    Current.ACCEPTED: "a person has accepted the loss",
+}
+
+
+class Copy(NamedTuple):
+    """`disk_id` is the random number that `drbdadm create-md` gives a new disk."""
+
+    node: str
+    disk_id: str
+
+    @property
+    def holder(self) -> str:
+        return f"{self.disk_id}@{self.node}".encode()[:MAX_NODE_BYTES].decode(errors="ignore").strip()
+
+
+class Mark(NamedTuple):
+    name: str
+    tenure: Tenure
+
+    @property
+    def is_known(self) -> bool:
+        return self.tenure.claim.startswith((_BY_RULE, _BY_PERSON))
+
+    @property
+    def node(self) -> str:
+        """The node with the only current copy, or ""."""
+        return str(self.tenure.holder).partition("@")[2] if self.is_known else ""
+
+    def seen_by(self, copy: Copy) -> Current:
+        if not self.is_known:
+            return Current.UNKNOWN
+        if self.tenure.holder == _BOTH:
+            return Current.BOTH
+        if self.tenure.holder != copy.holder:
+            return Current.OTHER
+        return Current.ACCEPTED if self.tenure.claim.startswith(_BY_PERSON) else Current.OWN
+
+
+def read(session: Session, resource: str) -> Mark:
+    """Ask a quorum. Raises PolityError."""
+    name = lock_of(f" mirror {resource}")  # no role's name starts with a blank
+    return Mark(name, session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S)))
+
+
+def write(session: Session, mark: Mark, value: Current, copy: Copy) -> Mark:
+    """Begin a new term, if the mark still has the one that was read. Raises PolityError otherwise."""
+    holder = _BOTH if value is Current.BOTH else copy.holder
+    prefix = _BY_PERSON if value is Current.ACCEPTED else _BY_RULE
+    reason = _REASONS[value]
+    deadline = Deadline(QUERY_TIMEOUT_S)
+    with session.changing_work_locks():
+        if mark.tenure.is_vacant:
+            outcome = session.elect(mark.name, as_node=holder, mark=prefix, reason=reason, deadline=deadline)
+        else:
+            term = mark.tenure.term
+            outcome = session.transfer(
+                mark.name, holder, term=term, anew=True, mark=prefix, reason=reason, deadline=deadline
+            )
+    if outcome.tenure is None or outcome.verdict not in (Verdict.WON, Verdict.TRANSFERRED):
+        raise Busy(f"the voters have not confirmed that {reason}", hint="try again")
+    return Mark(mark.name, outcome.tenure)
+
+
+def since(session: Session, mark: Mark) -> int:
+    """Return the Unix time since which the mark names one copy; 0 if there is none. Raises PolityError."""
+    if not mark.node:
+        return 0
+    log = session.tenures(mark.name, current=mark.tenure, deadline=Deadline(QUERY_TIMEOUT_S))
+    unbroken = takewhile(lambda entry: entry.holder == mark.tenure.holder, log)
+    return min((entry.at for entry in unbroken if entry.at), default=0)

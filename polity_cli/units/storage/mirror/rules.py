@@ -1,0 +1,135 @@
+"""The rules that keep a stale copy from starting. They are pure, and tests/mirror/model.py searches them.
+
+The voters keep a *mark* for each mirror, which says that both copies are current, or names the only one that
+is. DRBD freezes the writes of a primary that loses its peer, until that half has won the mark.
+
+Each change takes three steps: read the mark, *then* observe DRBD, and write only if the mark still has the
+term that was read. Each write begins a new term, even with the same value, and so voids all writes in flight.
+"""
+
+from enum import Enum, StrEnum, auto
+from typing import NamedTuple
+
+
+class Current(Enum):
+    """Which copies have all confirmed writes, as the mark tells one half."""
+
+    BOTH = auto()
+    OWN = auto()
+    OTHER = auto()
+    ACCEPTED = auto()
+    """A person has chosen this copy, and has accepted the loss of what it lacks."""
+    UNKNOWN = auto()
+    """The mirror is new to these voters, or a rescue may have lost a change of the mark."""
+
+
+class Link(Enum):
+    DOWN = auto()
+    """The resource is not up."""
+    STANDALONE = auto()
+    """DRBD does not try to connect, as after a split brain."""
+    CONNECTING = auto()
+    CONNECTED = auto()
+
+
+class DiskState(StrEnum):
+    """DRBD's names, see drbdsetup(8)."""
+
+    UP_TO_DATE = "UpToDate"
+    CONSISTENT = "Consistent"
+    OUTDATED = "Outdated"
+    INCONSISTENT = "Inconsistent"
+    DISKLESS = "Diskless"
+    UNKNOWN = "DUnknown"
+
+
+class Half(NamedTuple):
+    """What DRBD shows on this node. It notices a lost link only after a time-out."""
+
+    link: Link = Link.DOWN
+    disk: DiskState = DiskState.DISKLESS
+    peer_disk: DiskState = DiskState.UNKNOWN
+    is_primary: bool = False
+    is_peer_primary: bool = False
+    is_frozen: bool = False
+    synced_percent: int = 0
+    """The progress of a resync."""
+
+    @property
+    def is_connected(self) -> bool:
+        return self.link is Link.CONNECTED
+
+    @property
+    def is_up_to_date(self) -> bool:
+        return self.disk is DiskState.UP_TO_DATE
+
+    @property
+    def is_peer_up_to_date(self) -> bool:
+        return self.peer_disk is DiskState.UP_TO_DATE
+
+    @property
+    def is_in_sync(self) -> bool:
+        return self.is_up_to_date and self.is_peer_up_to_date
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the disk has the data of one moment, however old."""
+        return self.disk in (DiskState.UP_TO_DATE, DiskState.CONSISTENT, DiskState.OUTDATED)
+
+    @property
+    def sees_peer_disk(self) -> bool:
+        """Whether DRBD has compared the copies. Beside a diskless peer, it calls any copy up to date."""
+        return self.is_connected and self.peer_disk is not DiskState.DISKLESS
+
+
+def may_work_alone(current: Current, half: Half) -> bool:
+    """Return whether this half may win the mark.
+
+    A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
+    disk returns as Consistent, as any disk does after a boot. So that state is never enough.
+    """
+    return half.is_up_to_date and current in (Current.BOTH, Current.OWN, Current.ACCEPTED)
+
+
+def may_promote(current: Current, half: Half) -> bool:
+    """Return whether this half may become the primary.
+
+    DRBD does not ask the handler if its peer is diskless, or if it remembers that peer as outdated.
+    """
+    if current is Current.ACCEPTED:
+        return half.is_usable
+    if current is Current.UNKNOWN:
+        return half.is_up_to_date and half.sees_peer_disk
+    return may_work_alone(current, half)
+
+
+def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | None:
+    """Return what this half should write, if anything. `is_working` says that it has the work lock."""
+    serves = is_working and half.is_primary
+    if current is Current.OTHER:  # this half may still show a link whose loss the other has acted on
+        return None
+    if current is Current.UNKNOWN and not (serves and half.sees_peer_disk):
+        return None
+    if half.is_in_sync or (serves and half.is_peer_up_to_date):
+        if current is Current.ACCEPTED:  # a release must not overtake a promotion by force
+            return Current.OWN
+        return None if current is Current.BOTH else Current.BOTH
+    # No handler is called if the other disk fails, or if the secondary leaves in order.
+    gets_writes = (serves and not half.is_frozen) or half.is_peer_primary
+    if half.is_up_to_date and gets_writes and current is not Current.OWN:
+        return Current.OWN
+    return None
+
+
+def must_discard(current: Current, half: Half) -> bool:
+    """Return whether this half gives up its own changes if DRBD finds a split brain."""
+    return current is Current.OTHER and not half.is_primary
+
+
+def must_stop(current: Current, half: Half) -> bool:
+    """Return whether the work on this half cannot go on."""
+    if not half.is_primary or not (half.is_up_to_date or half.is_peer_up_to_date):
+        return True
+    if half.is_peer_up_to_date:
+        return False
+    return current is Current.OTHER or (current is Current.UNKNOWN and half.is_frozen)

@@ -1,0 +1,171 @@
+"""A disk that DRBD mirrors between two nodes, as the storage of a tie."""
+
+import errno
+import os
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.units.definition import Definition
+from polity_cli.units.storage import devices
+from polity_cli.units.storage.interface import Access, Condition, Storage
+from polity_cli.units.storage.mirror import drbd, findings, resources, rules
+from polity_cli.units.storage.mirror.keeper import Keeper
+from polity_cli.units.storage.mirror.resources import Resource
+from polity_cli.units.storage.mirror.rules import Current
+from polity_cli.wire.ties import Effect, Flaw
+
+_PROMOTION_S = 60.0
+"""DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
+_STALLED_S = 5.0
+"""Frozen writes are reported after this time. The handler usually needs a fraction of it."""
+_LEAVE_S = 10.0
+"""How long a shutdown waits for the peer."""
+
+
+class Mirror(Storage):
+    """`mirrored` are the devices of DRBD below the mounts."""
+
+    check_s = 1.0
+    patience_s = 3 * _PROMOTION_S
+    needs_release = True
+    predicts_failures = True
+
+    def __init__(self, definition: Definition, mirrored: Sequence[str]) -> None:
+        self._definition = definition
+        self._mirrored = mirrored
+
+    def resource(self) -> Resource:
+        """Read DRBD's files. Raises Unfit."""
+        return resources.find_supported(devices.sources_of(self._definition))
+
+    @cached_property
+    def _keeper(self) -> Keeper:
+        return Keeper(self.resource(), self._definition.role)
+
+    # For commands and the inspection
+
+    def admit(self, node: str) -> list[str]:
+        resource = self.resource()
+        for flaw in resources.flaws(resource):
+            raise BadInput(flaw.text, hint=flaw.hint)
+        half = drbd.observe(resource.minor)
+        if half.is_primary and not (half.is_up_to_date and half.sees_peer_disk):
+            raise Unfit(
+                f"{resource.name} is primary on {node}, and polity cannot tell whether that copy is current",
+                hint="connect both halves with their disks first; /proc/drbd shows their state",
+            )
+        return []
+
+    def flaws(self) -> Iterator[Flaw]:
+        try:
+            yield from resources.flaws(self.resource())
+        except Unfit as error:
+            yield Flaw(Effect.UNFIT, str(error), error.hint)
+
+    def flaws_without_fence(self) -> Iterator[Flaw]:
+        for resource in map(resources.find, self._mirrored):
+            if not resources.guards_itself(resource):
+                yield Flaw(
+                    Effect.DOUBTFUL,
+                    f"DRBD's resource {resource.name} has neither fencing nor a quorum, so a stale copy can "
+                    "take over, and confirmed writes are then lost",
+                    "give --fence disk on each node; `polity service add` prints the lines that DRBD needs",
+                )
+
+    def prove_refusal(self, node: str) -> list[str]:
+        resource = self.resource()
+        for flaw in resources.flaws(resource):
+            raise Unfit(flaw.text, hint=flaw.hint)
+        device = f"/dev/drbd{resource.minor}"
+        try:
+            os.close(os.open(device, os.O_WRONLY))
+        except OSError as error:
+            if error.errno != errno.EROFS:
+                raise Unfit(f"nothing was tried: {error}", hint="see /proc/drbd") from None
+            return [f"{device} refuses writes from {node}, and DRBD is set to ask polity"]
+        raise Unfit(f"{device} accepts writes from {node}", hint=f"run `drbdadm secondary {resource.name}`")
+
+    def is_fenced(self) -> bool:
+        return any(resources.find(device).asks_polity for device in self._mirrored)
+
+    def unfence(self, session: Session) -> None:
+        raise Unfit("DRBD still asks polity, until you replace the lines `fencing` and `fence-peer`")
+
+    # For the supervisor
+
+    def check_standby(self, client: Client) -> Condition:
+        self.release(client)  # a half that a person has promoted would keep the holder from starting
+        view = self._keeper.check(client, is_working=False)
+        return self._condition(is_fit=view.may_promote)
+
+    def take(self, access: Access, *, is_in_use: bool) -> None:
+        keeper = self._keeper
+        keeper.resource = resources.find(self._mirrored[0])
+        for flaw in resources.flaws(keeper.resource):
+            raise Unfit(flaw.text, hint=flaw.hint)
+        deadline = Deadline(_PROMOTION_S)
+        while True:
+            access.confirm()
+            current = keeper.update_mark(access.client, is_working=True)
+            if not keeper.view.may_promote:
+                flaw = findings.obstacle(keeper.view)
+                raise Unfit(flaw.text, hint=flaw.hint)
+            if keeper.view.half.is_primary:
+                return
+            try:
+                keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
+            except Unfit:
+                if not deadline.left_s():
+                    raise
+                access.over.wait(self.check_s)
+
+    def check_holder(self, access: Access) -> Condition:
+        try:
+            keeper = self._keeper
+        except Unfit as error:  # an error in DRBD's files is no reason to stop inherited members
+            return Condition(flaws=(Flaw(Effect.DOUBTFUL, str(error), error.hint),))
+        view = keeper.check(access.client, is_working=True)
+        if keeper.frozen_s >= _STALLED_S:
+            keeper.may_thaw(access.client)
+        return self._condition(is_fit=view.current is None or not rules.must_stop(view.current, view.half))
+
+    def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:
+        keeper = self._keeper
+        if not keeper.observe().is_frozen or keeper.may_thaw(client):
+            return
+        # Nothing can end or unmount until the frozen writes complete, and DRBD reports them as done.
+        silence()
+        logger.warning("%s: completes the frozen writes, whose writers are killed", keeper.resource.name)
+        keeper.command("resume-io")
+
+    def release(self, client: Client) -> None:
+        if not drbd.has_primary():  # so an error in DRBD's files does not block a standby
+            return
+        keeper = self._keeper
+        half = keeper.observe()
+        if not half.is_primary:
+            return
+        if half.is_frozen:
+            keeper.command("resume-io")
+        keeper.command("secondary")
+        if keeper.observe().is_primary:
+            raise Unfit(f"{keeper.resource.name} is still primary", hint="see /proc/drbd")
+
+    def prepare_shutdown(self) -> None:
+        """Leave in order, so that the holder's writes need not wait for a time-out."""
+        if not self._keeper.observe().is_primary:
+            drbd.run("drbdsetup", "down", self._keeper.resource.name, timeout_s=_LEAVE_S)
+
+    def _condition(self, *, is_fit: bool) -> Condition:
+        keeper = self._keeper
+        flaw = Flaw(Effect.DOUBTFUL, keeper.repair_error, "see `drbdadm dump` and the kernel's log")
+        return Condition(
+            flaws=(flaw,) if keeper.repair_error else (),
+            fields=findings.fields_of(keeper.view, is_stalled=keeper.frozen_s >= _STALLED_S),
+            unfit=None if is_fit else findings.obstacle(keeper.view),
+        )

@@ -1,0 +1,259 @@
+"""The recipe for a mirrored disk, and its events. Both machines become voters, so this trial comes last."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable
+from itertools import pairwise
+from typing import Any
+
+from tests.machines import events
+from tests.machines.judges import Client, Lookout
+from tests.machines.site import Machine, Site, until
+from tests.machines.trial import PostgreSQL, Trial
+from tests.samples import recipe_pages
+from tests.samples.package import run
+
+_LINK = 2
+"""The network card of DRBD."""
+_DATA = "/var/lib/postgresql"
+_DRIVER = "/sys/bus/virtio/drivers/virtio_blk"
+
+
+class Mirror(PostgreSQL):
+    page = "mirror"
+
+    def __init__(self, site: Site, lookout: Lookout, lease_s: int) -> None:
+        super().__init__(site, lookout, lease_s // 2)  # no stop races with a reset
+
+    def set_up(self) -> None:
+        self.site.on_both(lambda machine: machine.do("polity join 10.0.0.3 --vote --timeout 500"))
+        self.site.polity("voters sync --timeout 100")
+        self.site.on_both(lambda machine: self.make_half(machine, machine.name))
+        for machine in self.site.machines:
+            self.follow("Set it up", machine)
+        Trial.settle(self)
+        self.client = Client(self.site, self.holder)
+        self.client.wait_for_commits()
+
+    def make_half(self, machine: Machine, prompt: str) -> None:
+        section = self.section("Make the mirror")
+        machine.do(f"test ! -d {_DATA}-15.old || mv {_DATA}-15.old {_DATA}/15")
+        machine.write("/etc/drbd.d/r0.res", section.partition("```text\n")[2].partition("```")[0].encode())
+        for line in re.findall(rf"^\S*{prompt}\S* # (.+)$", section, re.MULTILINE):
+            machine.do(line)
+
+    def check_fence(self) -> None:
+        """Checks that the mirror has healed, and compares the disks from outside."""
+        self.wait(lambda: self.mirror().get("state") == "in_sync", "a whole mirror", every_s=3)
+        sectors = int(self.holder.do(f"fsfreeze --freeze {_DATA}; cat /sys/block/drbd0/size"))
+        try:
+            run("cmp", f"--bytes={512 * sectors}", self.holder.own_disk, self.standby.own_disk)
+        finally:
+            self.holder.do(f"fsfreeze --unfreeze {_DATA}")
+
+    def check_disk(self) -> None:
+        for machine in self.site.machines:
+            run("e2fsck", "-fn", machine.own_disk)
+
+    def verdict(self) -> dict[str, Any]:
+        answer = json.loads(self.site.try_polity("status --json").stdout)
+        return answer.get("work") or {"services": [], "problems": []}
+
+    def mirror(self) -> dict[str, Any]:
+        return next((row["mirror"] for row in self.verdict()["services"] if row["mirror"]), {})
+
+    def expect_problem(self, words: str) -> None:
+        def is_shown() -> bool:
+            return any(words in problem["text"] for problem in self.verdict()["problems"])
+
+        self.wait(is_shown, f"status to say {words!r}", every_s=3)
+
+    def expect_block(self) -> None:
+        self.expect_problem("db is blocked")
+        self.watch(15)
+        assert not self.has_work(self.standby), "the stale copy has started"
+        assert self.site.try_polity("status").returncode != 0
+
+    def ride_out(self, fault: Callable[[], object], words: str) -> None:
+        """Checks that a fault restarts nothing and shows in status. Notes how long the writes wait."""
+        server = self.server()
+        self.holder.do("dmesg --clear")
+        fault()
+        commits = {len(self.client.confirmed()): time.monotonic()}
+        while len(commits) < 12:
+            commits.setdefault(len(self.client.confirmed()), time.monotonic())
+            assert time.monotonic() < max(commits.values()) + 120, "the writes do not go on"
+            time.sleep(0.1)
+        gap_s = max(later - earlier for earlier, later in pairwise(commits.values()))
+        self._seen.append(f"at most {gap_s:.1f} s between commits")
+        if times := re.findall(r"([\d.]+)\].*susp\(", self.holder.do("dmesg")):
+            self._seen.append(f"{float(times[1]) - float(times[0]):.1f} s of them for the handler")
+        self.expect_problem(words)
+        assert self.server() == server, "the server was restarted"
+
+    def lose_disk(self, machine: Machine) -> None:
+        """Makes each access fail. The disk returns with its data at the next boot."""
+        unbind = f"basename $(realpath /sys/block/vdc/device) | tee unbound >{_DRIVER}/unbind"
+        self.ride_out(lambda: machine.do(unbind), f"has lost its disk on {machine.name}")
+
+    def lose_link(self) -> None:
+        self.ride_out(lambda: self.holder.cut_cable(_LINK), f"only current copy is on {self.holder.name}")
+
+    def expect_no_drain(self, machine: Machine) -> None:
+        assert "only current copy" in self.site.try_polity(f"drain {machine.name} --timeout 8").stderr
+
+
+def standby_loses_power(trial: Mirror) -> None:
+    trial.ride_out(trial.standby.pull_plug, "is broken")
+
+
+def witness_loses_power(trial: Mirror) -> None:
+    server = trial.server()
+    trial.site.kill_voter()
+    trial.watch(1.2 * trial.lease_s)
+    trial.client.wait_for_commits()
+    trial.site.start_voter()
+    assert trial.server() == server, "the server was restarted"
+
+
+def all_lose_power(trial: Mirror) -> None:
+    trial.site.on_both(Machine.pull_plug)
+    trial.site.kill_voter()
+    trial.site.start_voter()
+    trial.site.on_both(Machine.switch_on)
+    trial.expect_start()
+
+
+def link(trial: Mirror) -> None:
+    trial.lose_link()
+    trial.expect_no_drain(trial.holder)
+    trial.standby.do("! drbdadm primary r0")
+    trial.holder.mend_cable(_LINK)
+
+
+def link_then_holder(trial: Mirror) -> None:
+    trial.lose_link()
+    trial.holder.pull_plug()
+    trial.expect_block()
+    trial.holder.mend_cable(_LINK)
+
+
+def isolated_holder(trial: Mirror) -> None:
+    """Its writes freeze, and it must stop without any answer."""
+    trial.holder.cut_cable()
+    trial.holder.cut_cable(_LINK)
+    _outlast_old_holder(trial, lambda: None)
+    trial.holder.mend_cable(_LINK)
+
+
+def paused_holder(trial: Mirror) -> None:
+    trial.holder.pause()
+    _outlast_old_holder(trial, trial.holder.resume)
+
+
+def _outlast_old_holder(trial: Mirror, wake: Callable[[], None]) -> None:
+    """Both have a mount for a while, each of its own copy."""
+    until(lambda: trial.has_work(trial.standby), "the take-over")
+    trial.client.wait_for_commits()
+    wake()
+    until(lambda: (seen := trial.holder.look()) and not seen["work"], "the stop")
+    time.sleep(5)  # until the lookout has seen it too
+    trial.lookout.on_both.clear()
+
+
+def holder_loses_disk(trial: Mirror) -> None:
+    trial.lose_disk(trial.holder)
+    trial.expect_no_drain(trial.standby)
+    _erase(trial.holder)
+    trial.holder.do(f"cat unbound >{_DRIVER}/bind; udevadm settle")
+    for line in recipe_pages.commands(trial.page, "Replace a disk"):
+        trial.holder.do(line)
+
+
+def standby_loses_disk(trial: Mirror) -> None:
+    """The disk returns after a boot, with metadata that knows of no fault."""
+    trial.lose_disk(trial.standby)
+    trial.site.on_both(Machine.pull_plug)
+    trial.standby.switch_on()
+    trial.expect_block()
+
+
+def death_during_resync(trial: Mirror) -> None:
+    trial.lose_link()
+    trial.holder.do(f"dd if=/dev/urandom of={_DATA}/ballast bs=1M count=20 conv=fsync")
+    trial.standby.do("drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=250k")
+    trial.holder.mend_cable(_LINK)
+    trial.expect_problem("is catching up")
+    trial.holder.pull_plug()
+    trial.expect_block()
+    assert "no complete copy" in trial.standby.do("! polity service accept-loss db --yes")
+    trial.standby.do("drbdadm adjust r0")
+
+
+def rolling_reboot(trial: Mirror) -> None:
+    for machine in (trial.standby, trial.holder):
+        trial.site.polity(f"drain {machine.name} --timeout 400")
+        machine.do("systemctl start --no-block --job-mode=replace-irreversibly poweroff.target")
+        until(lambda machine=machine: not machine.is_on, "the shutdown")
+        machine.switch_on()
+        trial.site.polity(f"undrain {machine.name}")
+
+
+def accepted_loss(trial: Mirror) -> None:
+    """Only the commits since the cut may be lost. The other copy returns, and is overwritten."""
+    mirrored = trial.client.confirmed()
+    trial.lose_link()
+    (accept,) = recipe_pages.commands(trial.page, "Accept a loss")
+    assert "may still run" in trial.standby.do(f"! {accept} --yes")
+    trial.holder.pull_plug()
+    trial.standby.do("drbdadm outdate r0")  # as after a shutdown
+    trial.expect_block()
+    trial.client.given_up |= trial.client.confirmed() - mirrored
+    assert f"all that {trial.holder.name} has written" in trial.standby.do(f"! {accept}")
+    trial.standby.do(f"{accept} --yes")
+    trial.expect_take_over()
+    trial.holder.mend_cable(_LINK)
+
+
+def new_server(trial: Mirror) -> None:
+    server = trial.server()
+    new = trial.standby
+    key = trial.holder.do(r"serf keys -list | sed -n 's/ *\[.*//p'").strip()
+    new.pull_plug()
+    new.erase_system()
+    _erase(new)
+    new.switch_on()
+    new.install(trial.site.folder / "current.deb")
+    new.do(f"echo {key} | polity join 10.0.0.3 --timeout 500")
+    trial.make_half(new, "db2")
+    trial.follow("Set it up", new)
+    assert trial.server() == server, "the server was restarted"
+
+
+def _erase(machine: Machine) -> None:
+    run("fallocate", "--punch-hole", f"--length={machine.own_disk.stat().st_size}", machine.own_disk)
+
+
+EVENTS = {
+    Mirror: (
+        events.transfer,
+        link,
+        paused_holder,
+        events.pulled_plug,
+        standby_loses_power,
+        witness_loses_power,
+        all_lose_power,
+        link_then_holder,
+        isolated_holder,
+        holder_loses_disk,
+        standby_loses_disk,
+        death_during_resync,
+        events.replacement,
+        rolling_reboot,
+        accepted_loss,
+        new_server,
+    )
+}

@@ -1,0 +1,230 @@
+"""Two halves of DRBD 8.4 with protocol C and `fencing resource-and-stonith`, as pure functions.
+
+It follows drbd_state.c, drbd_nl.c and drbd_receiver.c. Each function takes the pair as one side sees it, and
+returns the next pair, or None if DRBD would not do that.
+"""
+
+from typing import NamedTuple
+
+from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
+from tests.judges.operation import Violation
+
+UP_TO_DATE, CONSISTENT, OUTDATED, INCONSISTENT, DISKLESS, UNKNOWN = DiskState
+
+
+class Side(NamedTuple):
+    half: Half = Half(Link.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+    has_all: bool = True
+    """Whether the disk has each confirmed write."""
+    is_ahead: bool = False
+    """Whether it has begun a generation that the other lacks. If both have, that is a split brain."""
+    discards: bool = False
+    stored: tuple[DiskState, DiskState] | None = None
+    """While the disk is detached: the states with which it returns."""
+
+    def showing(self, **fields):
+        return self._replace(half=self.half._replace(**fields))
+
+
+class Pair(NamedTuple):
+    own: Side = Side()
+    other: Side = Side()
+    is_linked: bool = True
+
+    def swapped(self):
+        return Pair(self.other, self.own, self.is_linked)
+
+
+def _with(pair, own, other=None):
+    """Return the pair with these sides, which tell each other their states if they can."""
+    other = other or pair.other
+    if pair.is_linked:
+        return Pair(_told(own, other.half), _told(other, own.half))
+    return Pair(own, other, is_linked=False)
+
+
+def _told(side, peer):
+    is_ahead = side.half.is_up_to_date and peer.disk is DISKLESS and (side.half.is_primary or peer.is_primary)
+    side = side.showing(peer_disk=peer.disk, is_peer_primary=peer.is_primary)
+    return side._replace(is_ahead=side.is_ahead or is_ahead)
+
+
+def _metadata(side):
+    half = side.half
+    if side.stored:
+        return side.stored
+    if half.peer_disk in (OUTDATED, INCONSISTENT):
+        return half.disk, OUTDATED
+    return CONSISTENT if half.is_up_to_date else half.disk, UNKNOWN
+
+
+def _parted(side, link, peer_disk):
+    return side.showing(link=link, peer_disk=peer_disk, is_peer_primary=False)
+
+
+# Writes
+
+
+def write(pair):
+    """Confirm a write to a client."""
+    own, other, is_linked = pair
+    if not own.half.is_primary or own.half.is_frozen or own.half.is_connected != is_linked:
+        return None
+    is_here = own.half.is_up_to_date
+    is_there = is_linked and other.half.is_up_to_date
+    if not (is_here or is_there):
+        return None
+    if not (own.has_all if is_here else other.has_all):
+        raise Violation("a stale copy is at work")
+    return Pair(own._replace(has_all=is_here), other._replace(has_all=is_there and other.has_all), is_linked)
+
+
+# Faults
+
+
+def cut(pair):
+    return pair._replace(is_linked=False) if pair.is_linked else None
+
+
+def crash(pair):
+    own = pair.own._replace(half=Half(), discards=False, stored=_metadata(pair.own))
+    return Pair(own, pair.other, is_linked=False)
+
+
+def fail_disk(pair):
+    """Detach a disk, which cannot even note that in its metadata."""
+    if pair.own.stored:
+        return None
+    own = pair.own._replace(stored=_metadata(pair.own))
+    return _with(pair, own.showing(disk=DISKLESS))
+
+
+def replace_disk(pair):
+    return _with(pair, Side(Half(), has_all=False, stored=(INCONSISTENT, UNKNOWN)))
+
+
+def forgive(pair):
+    """Give up the writes that a copy lacks."""
+    return Pair(pair.own._replace(has_all=True), pair.other._replace(has_all=True), pair.is_linked)
+
+
+def leave(pair):
+    """Disconnect a secondary in order. Beside a primary it outdates itself, and no handler is called."""
+    own, other, is_linked = pair
+    if not is_linked or own.half.is_primary or not own.half.is_in_sync:
+        return None
+    own = _parted(own, Link.STANDALONE, UNKNOWN)
+    if not other.half.is_primary:
+        return Pair(own, _parted(other, Link.CONNECTING, UNKNOWN), is_linked=False)
+    other = _parted(other, Link.CONNECTING, OUTDATED)._replace(is_ahead=True)
+    return Pair(own.showing(disk=OUTDATED), other, is_linked=False)
+
+
+# What DRBD does by itself
+
+
+def time_out(pair):
+    """Notice that the link is gone. A half that freezes calls the handler."""
+    half = pair.own.half
+    if pair.is_linked or not half.is_connected:
+        return None
+    peer_disk = INCONSISTENT if half.peer_disk is INCONSISTENT else UNKNOWN
+    freezes = half.is_primary and half.is_up_to_date and peer_disk is UNKNOWN
+    return _with(pair, _parted(pair.own, Link.CONNECTING, peer_disk).showing(is_frozen=freezes))
+
+
+def outdate_peer(pair):
+    """Act on the handler's yes."""
+    own = pair.own.showing(peer_disk=OUTDATED, is_frozen=False)
+    if own.half.disk is CONSISTENT:
+        own = own.showing(disk=UP_TO_DATE)
+    return _with(pair, own._replace(is_ahead=own.is_ahead or own.half.is_primary))
+
+
+def handshake(pair):
+    sides = pair.own, pair.other
+    if any(side.half.link is not Link.CONNECTING for side in sides):
+        return None
+    targets = _is_target(*sides), _is_target(*reversed(sides))
+    if _is_refused(*sides) or _is_refused(*reversed(sides)):
+        apart = (side.showing(link=Link.STANDALONE)._replace(discards=False) for side in sides)
+        return Pair(*apart, is_linked=False)
+    for side, peer, is_target in zip(sides, reversed(sides), targets, strict=True):
+        if is_target and side.has_all and not peer.has_all:
+            raise Violation("the only current copy is overwritten")
+    return _with(Pair(), *map(_connected, sides, targets))
+
+
+def _is_target(side, peer):
+    if side.stored or not peer.half.is_usable:
+        return False
+    if side.half.disk is INCONSISTENT:
+        return True
+    return peer.is_ahead and (not side.is_ahead or (side.discards and not peer.discards))
+
+
+def _is_refused(side, peer):
+    if side.half.is_primary and (peer.half.is_primary or _is_target(side, peer)):
+        return True
+    if side.half.is_primary and not side.half.is_usable:
+        return side.is_ahead or not peer.has_all  # it knows the generation that it has served
+    is_split = side.is_ahead and peer.is_ahead and side.half.is_usable and peer.half.is_usable
+    return is_split and side.discards == peer.discards
+
+
+def _connected(side, is_target):
+    side = side.showing(link=Link.CONNECTED, is_frozen=False)._replace(discards=False)
+    if is_target:
+        return side.showing(disk=INCONSISTENT)._replace(has_all=False, is_ahead=False)
+    return side.showing(disk=UP_TO_DATE) if side.half.is_usable else side
+
+
+def finish_resync(pair):
+    own, other, is_linked = pair
+    if not (is_linked and own.half.disk is INCONSISTENT and other.half.is_up_to_date):
+        return None
+    own = own.showing(disk=UP_TO_DATE)._replace(has_all=other.has_all)
+    return _with(pair, own, other._replace(is_ahead=False))
+
+
+# Commands
+
+
+def up(pair):
+    if pair.own.half.link is not Link.DOWN:
+        return None
+    return _with(pair, pair.own._replace(half=Half(Link.CONNECTING, *pair.own.stored), stored=None))
+
+
+def connect(pair, *, discards):
+    half = pair.own.half
+    if half.link is not Link.STANDALONE or (discards and half.is_primary):
+        return None
+    return _with(pair, pair.own.showing(link=Link.CONNECTING)._replace(discards=discards))
+
+
+def asks_before_promotion(half):
+    return half.disk in (UP_TO_DATE, CONSISTENT) and half.peer_disk is UNKNOWN
+
+
+def promote(pair, *, force=False):
+    own = pair.own
+    if force and own.half.is_usable and not own.half.is_connected:
+        own = own.showing(disk=UP_TO_DATE, peer_disk=OUTDATED)
+    half = own.half
+    if half.is_connected != pair.is_linked or half.is_peer_primary or half.peer_disk is UNKNOWN:
+        return None
+    if not (half.is_up_to_date or half.is_peer_up_to_date):
+        return None
+    own = own._replace(discards=False, is_ahead=own.is_ahead or not pair.is_linked)
+    return _with(pair, own.showing(is_primary=True))
+
+
+def resume(pair):
+    if not pair.own.half.is_frozen:
+        return pair
+    return _with(pair, pair.own.showing(is_frozen=False)._replace(is_ahead=True))
+
+
+def demote(pair):
+    return None if pair.own.half.is_frozen else _with(pair, pair.own.showing(is_primary=False))

@@ -1,0 +1,118 @@
+"""What polity makes of DRBD's texts. `dump.txt` and `show.txt` are from drbd-utils 9.22 on DRBD 8.4.11."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.units.definition import Definition
+from polity_cli.units.setup.mirrors import check_name
+from polity_cli.units.storage import devices
+from polity_cli.units.storage.mirror import drbd
+from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
+from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.wire.report import WorkReport
+
+STATUS = """version: 8.4.11 (api:1/proto:86-101)
+ 0: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:307152
+\t[>...................] sync'ed:  7.9% (285000/307152)K
+ 1: cs:Unconfigured
+
+10: cs:StandAlone ro:Primary/Unknown ds:Failed/DUnknown   s-----
+"""
+
+
+@pytest.fixture
+def texts(monkeypatch):
+    texts = {name: Path(__file__).with_name(f"{name}.txt").read_text() for name in ("dump", "show")}
+    texts.update(status=STATUS, sources="/dev/drbd0")
+    monkeypatch.setattr(drbd, "status", lambda: texts["status"])
+    monkeypatch.setattr(drbd, "run", lambda program, verb, *_: texts[verb])
+    monkeypatch.setattr(devices, "sources_of", lambda _: texts["sources"].split())
+    monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(nodename="db1"))
+    monkeypatch.setattr(shutil, "which", lambda name, **_: None if "gone" in name else "/usr/bin/polity")
+    return texts
+
+
+def mirror():
+    return Mirror(Definition("db", ("srv.mount",), fence="disk"), ["/dev/drbd0"])
+
+
+def test_each_device_has_its_own_state(texts):
+    sending = Half(Link.CONNECTED, DiskState.UP_TO_DATE, DiskState.INCONSISTENT, is_primary=True)
+    assert drbd.observe(0) == sending._replace(synced_percent=7)
+    assert drbd.observe(1) == drbd.observe(2) == Half()
+    assert drbd.observe(10) == Half(Link.STANDALONE, is_primary=True, is_frozen=True)
+
+
+@pytest.mark.parametrize("source", ["/dev/drbd0", "/dev/drbd/by-res/r0/0"])
+def test_the_settings_of_the_recipe_are_admitted(texts, source):
+    texts["sources"] = source
+    assert mirror().admit("db1") == []
+    assert not list(mirror().flaws())
+
+
+@pytest.mark.parametrize(
+    ("text", "old", "new", "words"),
+    [
+        ("dump", "fencing  ", "# ", "lacks `disk { fencing resource-and-stonith; }`"),
+        ("dump", "/usr/bin/", "/gone/", 'handlers { fence-peer "/usr/bin/polity service fence-peer"; }'),
+        (
+            "dump",
+            "common {",
+            "common { net { protocol A; allow-two-primaries; }",
+            "C; allow-two-primaries no;",
+        ),
+        ("dump", "common {", "common { net { after-sb-1pri consensus; }", "after-sb-1pri disconnect;"),
+        ("show", "resource-and-stonith", "dont-care", "DRBD runs r0 without"),
+        ("dump", "on db2", "on db3 { } on db2", "two hosts"),
+        ("dump", "internal", "/dev/sdc", "meta-disk internal"),
+        ("dump", "on db1", "on db4", "no resource of DRBD has /dev/drbd0"),
+        ("status", "8.4.11", "9.2.5", "the kernel has 9.2.5"),
+        ("sources", "drbd0", "drbd0 /dev/drbd1", "one /dev/drbdN"),
+        ("sources", "drbd0", "data/srv", "directly below"),
+    ],
+)
+def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words):
+    texts[text] = texts[text].replace(old, new)
+    with pytest.raises((BadInput, Unfit)) as refusal:
+        mirror().admit("db1")
+    assert words in str(refusal.value)
+    assert [flaw.text for flaw in mirror().flaws()] == [str(refusal.value)]
+
+
+def test_a_primary_without_its_peer_is_not_adopted(texts):
+    texts["status"] = STATUS.replace("SyncSource", "WFConnection")
+    with pytest.raises(Unfit, match="cannot tell whether that copy is current"):
+        mirror().admit("db1")
+
+
+@pytest.mark.parametrize(
+    ("setting", "count"), [("resource-only", 0), ("dont-care; quorum 2", 0), ("dont-care", 1)]
+)
+def test_another_fence_gets_a_warning_unless_drbd_guards_itself(texts, setting, count):
+    texts["show"] = texts["show"].replace("resource-and-stonith", setting)
+    assert len(list(mirror().flaws_without_fence())) == count
+
+
+def test_a_role_and_its_resource_have_the_same_names_on_all_nodes():
+    ties = {"db": {"db2": WorkReport("db", fence="disk", phase="standby", mirror="r0")}}
+    check_name("db", "r0", ties)
+    check_name("mail", "r1", ties)
+    for role, resource in (("db", "r1"), ("mail", "r0")):
+        with pytest.raises(BadInput, match="db has the mirror r0 on db2"):
+            check_name(role, resource, ties)
+
+
+def test_a_handler_that_fails_refuses_even_without_standard_streams():
+    script = '"$0" -m polity_cli service fence-peer <&- >&- 2>&-'
+    assert (
+        subprocess.run(["/bin/sh", "-c", script, sys.executable], env={"DRBD_RESOURCE": "none"}).returncode
+        == 1
+    )

@@ -1,0 +1,46 @@
+"""The rules hold in the model, and the shipped code keeps them. `planted_bugs/mirrors.py` has more scenes."""
+
+import pytest
+
+from tests.mirror import model
+from tests.mirror.simulation import Fault, draw, play
+from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.ties import Care
+
+
+@pytest.mark.release
+def test_the_model_keeps_its_claims_after_any_two_faults():
+    assert model.search((model.ANY, model.ANY))
+
+
+@pytest.mark.slow
+def test_the_model_keeps_its_claims_after_a_cut():
+    assert model.search(("cut",), model.Current.OWN)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(30))
+def test_random_faults(seed):
+    assert play(draw(seed), seed).writes
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    "incidents",
+    [
+        [Incident(4.0, "n1", Kind.CRASH, ("60",))],
+        [Incident(4.0, "n2", Kind.CRASH, ("60",))],
+        [Incident(3.0, "all", Fault.NO_HANDLER), Incident(4.0, "all", Fault.LINK, ("60",))],
+        [
+            Incident(3.0, "n0", Care.PIN),
+            Incident(8.0, "n0", Kind.PART, ("n0",)),
+            Incident(8.0, "all", Fault.LINK, ("60",)),
+            Incident(20.0, "all", Kind.CLEAR),
+        ],
+    ],
+    ids=["standby", "witness", "link without a handler", "link and quorum under a pin"],
+)
+def test_the_holder_writes_again_without_a_restart(incidents):
+    world = play([*incidents, Incident(30.0, "all", Kind.CLEAR)])
+    assert not world.stops
+    assert any(45 < at_s < 50 for _, at_s in world.writes)

@@ -1,0 +1,82 @@
+"""What status and metrics show of a mirror, from the state of each half."""
+
+import pytest
+
+from polity_cli.consensus import rescue
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.messages import Register
+from polity_cli.consensus.tenure import Tenure, marked_claim
+from polity_cli.http.metrics import _mirrors
+from polity_cli.status.judge import judge
+from polity_cli.system.clock import utc
+from polity_cli.units.storage.mirror import marks
+from polity_cli.units.storage.mirror.findings import View, fields_of
+from polity_cli.units.storage.mirror.rules import Current, Half, Link
+from polity_cli.wire.mirrors import has_only_copy
+from polity_cli.wire.report import NodeReport, WorkReport
+from tests.mirror.pair import DISKLESS, INCONSISTENT, UP_TO_DATE
+from tests.status.facts import NOW, held, service
+
+ALONE = Half(Link.CONNECTING, UP_TO_DATE)
+WHOLE = Half(Link.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+
+
+def report(phase, half, current, **options):
+    marked = () if current is Current.BOTH else ("db1", NOW - 60)
+    fields = fields_of(View("r0", half, current, *marked), **options)
+    why = fields["mirror_obstacle"]
+    return WorkReport(
+        "web", "service", "tie", fence="disk", phase=phase, why=why, seat="web", term=1, **fields
+    )
+
+
+def judged(facts, **works):
+    return judge(
+        [facts], NOW, reports={node: NodeReport(clock_at=NOW, work=(work,)) for node, work in works.items()}
+    )
+
+
+def test_a_whole_mirror_is_no_problem():
+    holder = report("up", WHOLE, Current.BOTH)
+    assert not judged(service(held("db1")), db1=holder, db2=report("standby", WHOLE, Current.BOTH)).problems
+    assert not has_only_copy("db1", holder)
+
+
+@pytest.mark.parametrize(
+    ("half", "words", "ratio"),
+    [
+        (ALONE, "is broken", 0),
+        (WHOLE._replace(peer_disk=DISKLESS), "has a disk only on db1", 0),
+        (WHOLE._replace(peer_disk=INCONSISTENT, synced_percent=40), "40% done", 0.4),
+    ],
+)
+def test_a_mirror_with_one_current_copy_is_a_warning(half, words, ratio):
+    holder = report("up", half, Current.OWN)
+    work = judged(service(held("db1")), db1=holder)
+    (problem,) = work.problems
+    assert (problem.level, problem.kind) == ("warning", "degraded_mirror")
+    assert words in problem.text
+    assert _mirrors(work.data()["services"]).samples[0].value == ratio
+    assert has_only_copy("db1", holder)
+
+
+def test_frozen_writes_are_an_error():
+    assert (
+        judged(service(held("db1")), db1=report("up", ALONE, Current.BOTH, is_stalled=True)).level == "error"
+    )
+
+
+def test_a_stale_copy_blocks_the_role_only_once_the_holder_is_known_to_be_gone():
+    stale = report("unfit", ALONE, Current.OTHER)
+    assert judged(service(held("db1"), waiting=()), db2=stale).level == "warning"
+    work = judged(service(held("db1"), waiting=(), idle="lease_over"), db2=stale)
+    assert [problem.kind for problem in work.problems] == ["blocked", "degraded_mirror"]
+    assert f"only db1 has had a current copy of r0 since {utc(NOW - 60)}" in work.problems[0].text
+
+
+def test_a_rescue_makes_the_mark_unknown():
+    copy = marks.Copy("db1", "A")
+    tenure = Tenure(3, copy.holder, marked_claim(bytes(8), marks._BY_RULE))
+    rescued = rescue._decided("mark", Register(tenure=tenure, confirmed=tenure), ZERO, b"12345678", 100)
+    assert marks.Mark("mark", tenure).seen_by(copy) is Current.OWN
+    assert marks.Mark("mark", rescued.tenure).seen_by(copy) is Current.UNKNOWN

@@ -1,0 +1,97 @@
+"""A bug for each trap of a mirrored disk."""
+
+from polity_cli.units.members.removal import Removal
+from polity_cli.units.storage.mirror import marks, rules
+from polity_cli.units.storage.mirror.rules import Current
+from tests.mirror import model, pair
+from tests.mirror.simulation import Fault
+from tests.planted_bugs.checks import MirrorModel, MirrorRuns
+from tests.planted_bugs.registry import bug
+from tests.simulation.runs.plan import Incident, Kind
+
+_CUT = Incident(4.0, "all", Fault.LINK, ("12",))
+_ISOLATED = (_CUT, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(16.0, "all", Kind.CLEAR))
+
+
+def _misread(patch, rule, true, taken_for):
+    shipped = getattr(rules, rule)
+
+    def misled(current, half, **facts):
+        return shipped(taken_for if current is true else current, half, **facts)
+
+    patch.setattr(rules, rule, misled)
+
+
+@bug(MirrorModel(("cut",)), MirrorRuns((_CUT, Incident(7.0, "n0", Kind.CRASH, ("12",))), "R1"))
+def a_stale_half_wins_the_mark(patch):
+    _misread(patch, "may_work_alone", Current.OTHER, Current.BOTH)
+
+
+@bug(MirrorModel(("cut",)))
+def either_half_releases_the_mark(patch):
+    _misread(patch, "next_mark", Current.OTHER, Current.OWN)
+
+
+@bug(MirrorModel(("cut",), Current.OWN))
+def a_mark_that_is_ours_gets_no_new_term(patch):
+    shipped = model.in_new_term
+    patch.setattr(
+        model, "in_new_term", lambda node, value: node if node.current is value else shipped(node, value)
+    )
+
+
+@bug(MirrorModel(("cut",), Current.OWN))
+def a_late_release_demands_no_term(patch):
+    """Reading the term only after the observation of DRBD has the same effect."""
+    shipped = model.in_new_term
+
+    def in_new_term(node, value):
+        return shipped(node, value)._replace(in_flight=node.in_flight & {Current.BOTH} - {value})
+
+    patch.setattr(model, "in_new_term", in_new_term)
+
+
+@bug(MirrorModel(("loses its disk", "crashes")))
+def a_disk_that_is_only_consistent_works_alone(patch):
+    shipped = rules.may_work_alone
+
+    def may_work_alone(current, half):
+        return shipped(current, half._replace(disk=pair.UP_TO_DATE) if half.disk is pair.CONSISTENT else half)
+
+    patch.setattr(rules, "may_work_alone", may_work_alone)
+
+
+@bug(MirrorModel(("leave", "loses its disk")))
+def only_the_handler_checks_a_promotion(patch):
+    patch.setattr(rules, "may_promote", lambda current, half: half.is_up_to_date)
+
+
+@bug(MirrorModel(("cut", "is rescued")))
+def a_forgotten_mark_counts_as_released(patch):
+    patch.setattr(model, "rescued", lambda world: model.written(world, Current.BOTH))
+
+
+@bug(MirrorModel(("cut",)))
+def any_secondary_discards_its_data(patch):
+    patch.setattr(rules, "must_discard", lambda current, half: not half.is_primary)
+
+
+@bug(MirrorRuns(_ISOLATED, "R2"))
+def frozen_writes_resume_before_the_kill(patch):
+    patch.setattr(Removal, "silence", lambda _: None)
+    patch.setattr(Removal, "kill", lambda _: None)
+
+
+@bug(
+    MirrorRuns(
+        (
+            Incident(4.0, "all", Fault.LINK, ("4",)),
+            Incident(7.0, "n0", Kind.CRASH, ("2",)),
+            Incident(8.0, "n0", Fault.NEW_DISK),
+            Incident(25.0, "n1", Fault.ACCEPT),
+        ),
+        "R1",
+    )
+)
+def a_new_disk_inherits_the_mark(patch):
+    patch.setattr(marks.Copy, "holder", property(lambda copy: f"@{copy.node}"))
