@@ -83,14 +83,14 @@ def _signals_as_in_a_terminal() -> None:
             signal.signal(number, lambda *_: None)
 
 
-_WITH_AGENTS = tuple(Path(__file__).with_name(name) for name in ("cluster", "netns", "samples"))
+_WITH_AGENTS = tuple(Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples"))
 _LONGEST = tuple(
     Path(__file__).parent / name
     for name in (
-        "samples/test_debian.py",
-        "samples/test_one_connection.py",
-        "samples/test_rejoining.py",
-        "samples/test_service.py",
+        "hosts/test_debian.py",
+        "hosts/test_one_connection.py",
+        "hosts/test_rejoining.py",
+        "hosts/test_service.py",
         "cluster/test_run.py",
     )
 )

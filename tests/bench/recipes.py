@@ -11,10 +11,10 @@ from contextlib import closing
 from statistics import median
 
 from tests.bench.keepalived import keepalived
+from tests.hosts import fake_watchdog, floating, machine
+from tests.hosts.hosts import on_all, set_up, wait_for
+from tests.hosts.machine import SAMPLES, Site
 from tests.netns.outages import POWER_CUT
-from tests.samples import fake_watchdog, floating, machine
-from tests.samples.hosts import on_all, set_up, wait_for
-from tests.samples.machine import SAMPLES, Site
 
 _ADDRESS_AIM_S = 3.0
 _SERVICE_AIM_S = 3.5

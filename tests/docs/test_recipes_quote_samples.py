@@ -1,8 +1,8 @@
 """What the recipes quote is what the tests of the samples and the benchmarks run."""
 
 from tests.bench.keepalived import CONFIG
-from tests.samples.machine import SAMPLES
-from tests.samples.recipe_pages import text
+from tests.hosts.machine import SAMPLES
+from tests.hosts.recipe_pages import text
 
 
 def _settings(file: str) -> list[str]:

@@ -34,7 +34,7 @@ TESTS = {
         "test_hook.py::test_an_invalid_message_is_logged_but_neither_answered_nor_recorded",
     ],
     "the commands of `only_if` and `exec`": [
-        "samples/test_hardening.py::test_the_unit_is_confined_and_commands_and_other_users_still_work",
+        "hosts/test_hardening.py::test_the_unit_is_confined_and_commands_and_other_users_still_work",
     ],
     "a client of [HTTP]": [
         "http/test_server.py::test_responses",

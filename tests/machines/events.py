@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from tests.hosts import recipe_pages
 from tests.machines.trial import LVM, Docker, Podman, PostgreSQL, Trial
-from tests.samples import recipe_pages
 
 
 def _pin_mount(trial: Trial) -> None:

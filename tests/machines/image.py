@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.samples.package import run
+from tests.hosts.package import run
 
 PACKAGES = (
     "linux-image-amd64,tiny-initramfs,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"

@@ -7,9 +7,9 @@ import threading
 from collections import deque
 from pathlib import Path
 
+from tests.hosts.package import run
 from tests.machines.guest import FLOATING
 from tests.machines.site import Machine, Site, until
-from tests.samples.package import run
 
 _SERVER = (
     f"host={FLOATING} dbname=postgres user=shop password=shop sslmode=disable "

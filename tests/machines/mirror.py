@@ -9,12 +9,12 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
+from tests.hosts import recipe_pages
+from tests.hosts.package import run
 from tests.machines import events
 from tests.machines.judges import Client, Lookout
 from tests.machines.site import Machine, Site, until
 from tests.machines.trial import PostgreSQL, Trial
-from tests.samples import recipe_pages
-from tests.samples.package import run
 
 _LINK = 2
 """The network card of DRBD."""

@@ -6,11 +6,11 @@ a third machine, so only db1 may lose its power.
 
 from __future__ import annotations
 
+from tests.hosts import recipe_pages
 from tests.machines import events, image
 from tests.machines.judges import check_file_system
 from tests.machines.site import Machine
 from tests.machines.trial import Trial
-from tests.samples import recipe_pages
 
 _DROP_INS = "/etc/systemd/system/nfs-server.service.d"
 _CARD = 3

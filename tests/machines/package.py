@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.samples.machine import ROOT
-from tests.samples.package import run
+from tests.hosts.machine import ROOT
+from tests.hosts.package import run
 
 
 def build(folder: Path) -> Path:

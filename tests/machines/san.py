@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 
+from tests.hosts import recipe_pages
 from tests.machines.judges import check_file_system
 from tests.machines.site import Machine
 from tests.machines.target import PATHS, Target, path_to, wwid
 from tests.machines.trial import PostgreSQL
-from tests.samples import recipe_pages
 
 _MULTIPATH_CONF = b"""defaults {
     reservation_key file

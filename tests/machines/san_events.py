@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 import re
 
+from tests.hosts.machine import ROOT
 from tests.machines import events
 from tests.machines.san import SAN, Layers, Multipath
 from tests.machines.target import PATHS, path_to
-from tests.samples.machine import ROOT
 
 
 def _expect_commits_elsewhere(trial: SAN) -> None:

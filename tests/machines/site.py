@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from polity_cli.devcluster.children import Children, alive
+from tests.hosts.package import run
 from tests.machines import guest, image
 from tests.netns.namespace import ENV, Namespace
-from tests.samples.package import run
 
 PATIENCE_S = 600
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tests.hosts.package import run
 from tests.machines import image
 from tests.machines.site import Machine, Site, until
-from tests.samples.package import run
 
 PATHS = (2, 3)
 """The network cards that lead to the target."""

@@ -8,10 +8,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from tests.hosts import recipe_pages
 from tests.machines.guest import WEB_PORT
 from tests.machines.judges import Client, Lookout, check_file_system
 from tests.machines.site import PATIENCE_S, Machine, Site, until
-from tests.samples import recipe_pages
 
 # The machines reach no registry, so they make the image that the recipe leaves to its reader.
 _IMPORT_IMAGE = f"""

@@ -1,4 +1,4 @@
-"""Which addresses a node keeps and calls. `tests/samples/test_rejoining.py` has real machines."""
+"""Which addresses a node keeps and calls. `tests/hosts/test_rejoining.py` has real machines."""
 
 import json
 import socket

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.hosts.floating import steady_holder
+from tests.hosts.hosts import set_up, wait_for
+from tests.hosts.machine import SAMPLES, Site
 from tests.netns.namespace import ENV
-from tests.samples.floating import steady_holder
-from tests.samples.hosts import set_up, wait_for
-from tests.samples.machine import SAMPLES, Site
 from tests.samples.reboots import NOTE, drained, meanwhile, powered, wait_until_done
 from tests.samples.test_reboot import (
     ALL,

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from threading import Event
 from typing import Any
 
-from tests.samples.hosts import on_all, wait_for
-from tests.samples.machine import Host, Site
-from tests.samples.page import installation
+from tests.hosts.hosts import on_all, wait_for
+from tests.hosts.machine import Host, Site
+from tests.hosts.page import installation
 
 # systemd stops all units as at a real reboot. `Power` does the rest.
 _TARGET = "[Unit]\nDefaultDependencies=no\nAllowIsolate=yes\nRequires=shutdown.target down.service\n"

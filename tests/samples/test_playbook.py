@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.hosts.fixtures import Sites
+from tests.hosts.hosts import install_unit
+from tests.hosts.machine import SAMPLES, Site
+from tests.hosts.test_service import active
 from tests.netns.namespace import ENV
-from tests.samples.conftest import Sites
-from tests.samples.hosts import install_unit
-from tests.samples.machine import SAMPLES, Site
-from tests.samples.test_service import active
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.release

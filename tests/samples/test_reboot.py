@@ -15,12 +15,13 @@ from itertools import groupby
 
 import pytest
 
+from tests.hosts import floating
+from tests.hosts.fixtures import Sites
+from tests.hosts.floating import ADDRESS, steady_holder
+from tests.hosts.hosts import on_all, set_up, wait_for
+from tests.hosts.machine import Host, Site
 from tests.netns.namespace import ENV
-from tests.samples import floating, reboots
-from tests.samples.conftest import Sites
-from tests.samples.floating import ADDRESS, steady_holder
-from tests.samples.hosts import on_all, set_up, wait_for
-from tests.samples.machine import Host, Site
+from tests.samples import reboots
 from tests.samples.reboots import NOTE, Power, drained, wait_until_done, wait_until_said
 from tests.support.needs import demand
 

@@ -9,10 +9,10 @@ from functools import partial
 
 import pytest
 
-from tests.samples.conftest import Sites
-from tests.samples.hosts import node_json, on_all, wait_for, wait_until_together
-from tests.samples.machine import Host, Site
-from tests.samples.page import installation
+from tests.hosts.fixtures import Sites
+from tests.hosts.hosts import node_json, on_all, wait_for, wait_until_together
+from tests.hosts.machine import Host, Site
+from tests.hosts.page import installation
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.release

@@ -1,4 +1,4 @@
-"""What `polity init` and `polity join` make of a copied disk. `tests/samples/test_identity.py` boots one."""
+"""What `polity init` and `polity join` make of a copied disk. `tests/hosts/test_identity.py` boots one."""
 
 import json
 from pathlib import Path

@@ -12,8 +12,8 @@ from polity_cli.serf.config import SerfConfig
 from polity_cli.setup import own_address
 from polity_cli.setup.addresses import Address
 from polity_cli.system.interfaces import OwnAddress
+from tests.hosts.machine import obstacle
 from tests.netns.namespace import ENV
-from tests.samples.machine import obstacle
 
 NAT = OwnAddress("10.0.2.15", "nat0")
 CARD = OwnAddress("10.0.0.1", "card0")

@@ -1,4 +1,4 @@
-"""The rules of inspection and repair that need no systemd. tests/samples/test_upkeep.py has the rest."""
+"""The rules of inspection and repair that need no systemd. tests/hosts/test_upkeep.py has the rest."""
 
 from collections import defaultdict
 

@@ -1,4 +1,4 @@
-"""The rules about members that need no systemd. tests/samples/test_groups.py has the rest."""
+"""The rules about members that need no systemd. tests/hosts/test_groups.py has the rest."""
 
 import os
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""Stacks of Compose and their engine as members. tests/samples/test_docker.py has a real Docker."""
+"""Stacks of Compose and their engine as members. tests/hosts/test_docker.py has a real Docker."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What `polity service` refuses before it asks systemd. tests/samples/test_service.py has the rest."""
+"""What `polity service` refuses before it asks systemd. tests/hosts/test_service.py has the rest."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from polity_cli.system.systemd import FOLDER, run
-from tests.samples.machine import Host
+from tests.hosts.machine import Host
 from tests.simulator.systemd.comparison.cast import Cast
 from tests.simulator.systemd.comparison.stage import Stage
 

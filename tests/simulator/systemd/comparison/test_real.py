@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from polity_cli.devcluster import wait_for
-from tests.samples.machine import Site, obstacle
+from tests.hosts.machine import Site, obstacle
 from tests.simulator.systemd.comparison.cast import Cast
 from tests.simulator.systemd.comparison.model_stage import ModelStage
 from tests.simulator.systemd.comparison.real_stage import RealStage, prepare

@@ -1,0 +1,45 @@
+"""Runs the random operator on three hosts with systemd. Needs root. Exits with 1 after a finding."""
+
+import argparse
+import secrets
+import sys
+import time
+from contextlib import closing
+
+from tests.hosts.machine import Site, obstacle
+from tests.hosts.outages.observer import Lookout
+from tests.hosts.outages.stage import Stage
+from tests.hosts.outages.steps import Step
+from tests.hosts.outages.trial import Finding, Trial
+from tests.hosts.outages.view import NODES
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.hosts.outages", description=__doc__)
+    parser.add_argument("seed", nargs="?", default=secrets.token_hex(3), help="default: a new one")
+    parser.add_argument("--steps", type=int, default=100, help="default: %(default)s")
+    parser.add_argument("--record", type=argparse.FileType("w"), metavar="FILE", help="save the steps")
+    parser.add_argument("--replay", type=argparse.FileType(), metavar="FILE", help="take saved steps")
+    args = parser.parse_args()
+    if why := obstacle():
+        parser.error(why)
+
+    name = args.replay.name if args.replay else f"seed {args.seed}"
+    print(name, flush=True)
+    start_s = time.monotonic()
+    with Site(len(NODES)) as site, closing(Stage(site)) as stage, Lookout(site) as lookout:
+        trial = Trial(stage, lookout, args.record)
+        try:
+            if args.replay:
+                trial.replay(map(Step.from_json, args.replay))
+            else:
+                trial.run(args.seed, args.steps)
+        except Finding as finding:
+            print(f"{trial.evidence()}\n{name}: after {trial.steps} steps, FOUND {finding}")
+            return 1
+    print(f"{name}: {trial.steps} steps in {time.monotonic() - start_s:.0f} s, nothing found")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,130 @@
+"""Looks at the hosts through /proc and control groups. It starts no process, and asks polity nothing."""
+
+import re
+import shlex
+import threading
+from glob import glob
+from itertools import chain
+from pathlib import Path
+
+from tests.hosts.machine import Host, Site
+from tests.hosts.outages import judges
+from tests.hosts.outages.view import ADDRESSES, COLD, JOBS, MOUNT, SERVICES, Internals, Line, Machine
+
+_LOOK_S = 0.1
+"""Each service needs three times as long to stop, so a start that does not wait for that is seen."""
+
+
+def read(path) -> str:
+    """The content of a file, or "" if the file or its process is gone."""
+    try:
+        with open(path, errors="backslashreplace") as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def running_on(host: Host) -> dict[str, int]:
+    running = {}
+    if not host.is_on:
+        return running
+    for unit in SERVICES:
+        for pid in read(f"{host.cgroup}/system.slice/{unit}/cgroup.procs").split():
+            if read(f"/proc/{pid}/cmdline") == "sleep\0infinity\0":
+                running[unit] = int(pid)
+    for mount in read(f"/proc/{host.pid}/mountinfo").splitlines():
+        if " /var/data " in mount:
+            running[MOUNT] = int(mount.split()[0])
+    routes = read(f"/proc/{host.pid}/net/fib_trie")
+    for address in chain(*ADDRESSES.values()):
+        if f" {address.partition('/')[0]}\n" in routes:
+            running[address] = 0
+    return running
+
+
+def machine_of(host: Host) -> Machine:
+    root = Path(f"/proc/{host.pid}/root")
+    units = root / "etc/systemd/system"
+    supervisors = filter(None, map(_command_of, units.glob("polity-service@*.service")))
+    jobs = {role: _command_of(units / f"polity-job@{role}.service") for role in JOBS}
+    folders = units, root / "usr/local/lib/systemd/system"
+    drop_ins = chain(*(folder.glob("*.d/zz-polity.conf") for folder in folders))
+    return Machine(
+        running=running_on(host),
+        ties={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
+        jobs={role: command for role, command in jobs.items() if command},
+        guarded=frozenset(path.parent.stem for path in drop_ins),
+        broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
+        job_runs=tuple(read(root / "var/job-runs").split()),
+        options=_options_of(root),
+        runs_cold_backup=bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True)),
+    )
+
+
+def _options_of(root: Path) -> frozenset[str]:
+    voter = read(root / "etc/serf/polity.json")
+    addresses = re.findall(r'"bind": "(.*)"', read(root / "etc/serf/polity-node.json"))
+    options = {f"--address={address}" for address in addresses}
+    options.add("--vote" if '"voter"' in voter else "--no-vote")
+    if "[http]" in read(root / "etc/polity/polity.toml"):
+        options.add("--http")
+    return frozenset(options)
+
+
+def internals_of(host: Host) -> Internals:
+    if not host.is_on:
+        return Internals()
+    supervisors = set()
+    daemons = {}
+    for pid in read(f"/proc/{host.pid}/task/{host.pid}/children").split():
+        command = read(f"/proc/{pid}/cmdline")
+        mark = f"{pid} {hash(read(f'/proc/{pid}/auxv'))}"  # each `exec` draws new addresses
+        if found := re.search(r"supervise\0--role=(\w+)", command):
+            supervisors.add((found[1], mark))
+        elif found := re.search(r"(polity|serf)\0agent", command):
+            daemons[found[1]] = mark
+    ports = re.findall(r":(\w{4}) 0+:0000 0A", read(f"/proc/{host.pid}/net/tcp"))
+    return Internals(
+        supervisors=frozenset(supervisors),
+        agent=daemons.get("polity", ""),
+        serf=daemons.get("serf", ""),
+        ports=frozenset(int(port, 16) for port in ports),
+        state_files=frozenset(path.name for path in Path(f"/proc/{host.pid}/root/var/lib/polity").glob("*")),
+    )
+
+
+def _command_of(unit_file: Path) -> str:
+    found = re.search(r"^ExecStart=(.*)", read(unit_file), re.MULTILINE)
+    return found[1] if found else ""
+
+
+class Lookout:
+    """Watches for work on two nodes, also while a command runs. A context manager."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._findings: set[str] = set()
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._watch)
+
+    def __enter__(self) -> "Lookout":
+        self._thread.start()
+        return self
+
+    def __exit__(self, *error) -> None:
+        self._ended.set()
+        self._thread.join()
+
+    def findings(self) -> list[str]:
+        assert self._thread.is_alive()
+        jobs = read(self._site.shared / "overlaps").split()
+        return [*sorted(self._findings), *(f"O1: the job {role} ran twice at once" for role in jobs)]
+
+    def _watch(self) -> None:
+        while not self._ended.wait(_LOOK_S):
+            first = self._look()
+            if any(judges.on_two_nodes(first, first)):
+                self._findings.update(judges.on_two_nodes(first, self._look()))
+
+    def _look(self) -> dict[str, dict[str, int]]:
+        return {host.name: running_on(host) for host in self._site.hosts}

@@ -1,0 +1,190 @@
+"""Each judge of the random operator objects to a doctored observation, and accepts the true one."""
+
+import json
+import random
+
+import pytest
+
+from tests.hosts.outages import judges
+from tests.hosts.outages.draws import draw_step, service_add
+from tests.hosts.outages.healing import remedies
+from tests.hosts.outages.promises import keeps_promise
+from tests.hosts.outages.steps import Action, Result, Step, polity, set_up_again
+from tests.hosts.outages.view import NODES, Internals, Line, Machine, View
+
+WEB = "web.service"
+LINE = Line((WEB,))
+DOWN = {"level": "error", "kind": "down", "role": "web", "text": "", "hint": "on db2, `systemctl start web`"}
+
+
+def seen(on="db1", pid=7, state="running", problems=(), **marks):
+    """db1 and db2 have `web`."""
+    machines = {
+        node: Machine({WEB: pid} if node == on else {}, {"web": LINE}, {}, frozenset([WEB]))
+        for node in NODES[:2]
+    }
+    row = {"role": "web", "state": state, "members": [WEB], "is_up": bool(on), "is_stopped": False}
+    row["unfit"] = {}
+    row |= {"holders": [on] if on else [], "standbys": list(set(machines) - {on}) if on else []}
+    work = {"services": [row], "jobs": [], "held": [], "problems": list(problems)}
+    for mark in ("pinned", "paused", "drained"):
+        work[mark] = [{"name": marks[mark]}] if mark in marks else []
+    nodes = [{"node": node, "status": "alive", "has_report": True, "enrolled": True} for node in NODES]
+    electorate = {"voters": nodes, "polity": "a1", "epoch": 1, "rule": "more than 50 %, at least 2"}
+    status = {"work": work, "nodes": nodes, "electorate": electorate}
+    return View(machines | {"db3": Machine({}, {}, {})}, status, 3 if problems else 0)
+
+
+def doctored(view, node, **fields):
+    return view._replace(machines=view.machines | {node: view.machines[node]._replace(**fields)})
+
+
+def command(verb, *words, role="web", target=""):
+    return polity(verb, "db1", *words, role=role, target=target)
+
+
+def claims(findings):
+    return " ".join(sorted({finding[:2] for finding in findings}))
+
+
+PAUSED = seen(on=None, state="paused", paused="web")
+MOVE = command("transfer", target="db2")
+
+
+def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
+    both = {"db1": {WEB: 7}, "db2": {WEB: 8}}
+    assert claims(judges.on_two_nodes(both, both)) == "O1"
+    assert claims(judges.on_two_nodes(both, both | {"db1": {}})) == ""
+
+
+@pytest.mark.parametrize(
+    ("exit_codes", "after", "expected"),
+    [
+        ({MOVE: 0}, seen(on="db2"), ""),
+        ({MOVE: 0}, seen(), "O3"),
+        ({MOVE: 3}, seen(on="db2"), "O2"),
+        ({MOVE: 1}, seen(), "O3"),
+        ({MOVE: 5}, seen(), "O3"),
+        ({command("service remove", role="cache"): 0}, seen(on="db2"), "O2"),
+        ({command("service remove"): 0}, seen(), "O3"),
+        ({command("service reload"): 0}, seen(pid=8), "O2"),
+        ({service_add(seen(), "db1", "web", LINE): 0}, seen(), ""),
+        ({service_add(seen(), "db1", "web", LINE): 0}, seen(pid=8), "O2"),
+        ({service_add(seen(), "db3", "web", LINE): 0}, seen(), "O3"),
+        ({command("pause"): 0}, PAUSED, ""),
+        ({command("pause"): 0}, seen(paused="web"), "O3"),
+        ({command("pin"): 3}, seen(pinned="web"), "O4"),
+        ({command("pin", "--all", role=""): 0, MOVE: 0}, seen(on="db2"), "O3"),
+        ({command("pin"): 0, command("pause"): 3}, seen(pinned="web"), ""),
+        ({command("pin"): 0, command("pause"): 3}, PAUSED, "O2 O3 O4"),
+        ({command("pause"): 0, command("resume"): 0}, seen(pid=8), ""),
+        ({command("drain", role="", target="db1"): 0}, seen(drained="db1"), "O3"),
+        ({command("job run", role="report"): 0}, seen(), "O3"),
+        ({command("clear"): 0}, doctored(seen(), "db3", guarded=frozenset([WEB])), "O4"),
+        ({Action("cut", "db3"): 0}, seen(pid=8), "O2"),
+    ],
+)
+def test_a_step_is_judged_by_its_contracts(exit_codes, after, expected):
+    results = [Result(action, code, "", 1, after.machines) for action, code in exit_codes.items()]
+    assert claims(judges.judge_step(results, seen(), after)) == expected
+
+
+def at_home(home):
+    ties = {"web": LINE.having("--prefer", home)}
+    return doctored(doctored(seen(), "db1", ties=ties), "db2", ties=ties)
+
+
+def with_electorate(**fields):
+    status = seen().status
+    return seen()._replace(status=status | {"electorate": status["electorate"] | fields})
+
+
+TWO_VOTERS = with_electorate(voters=seen().status["nodes"][:2], epoch=3)
+OLD = Internals(frozenset([("web", "old")]), agent="old", serf="old")
+RELOADED = OLD._replace(supervisors=frozenset([("web", "new")]))
+
+
+@pytest.mark.parametrize(
+    ("action", "kept", "broken"),
+    [
+        (command("rebalance"), at_home("db1"), at_home("db2")),
+        (command("clear"), seen(), seen(problems=[DOWN | {"hint": "`polity clear web`"}])),
+        (command("voters remove", target="db3"), TWO_VOTERS, seen()),
+        (command("voters sync"), seen(), TWO_VOTERS),
+        (command("voters rule", "--min-votes=1"), with_electorate(rule="at least 1"), seen()),
+        (command("transfer", "--force", target="db3"), seen(on="db2", pid=8), seen()),
+    ],
+)
+def test_a_promise_is_compared_with_the_cluster(action, kept, broken):
+    result = Result(action, 0, "", 1, seen().machines)
+    assert keeps_promise(result, seen(), kept)
+    assert not keeps_promise(result, seen(), broken)
+
+
+@pytest.mark.parametrize(
+    ("action", "kept", "broken"),
+    [
+        (command("service reload"), RELOADED, OLD),
+        (command("upgrade", role=""), RELOADED._replace(agent="new"), RELOADED),
+        (set_up_again("db2", ""), OLD, OLD._replace(serf="new")),
+        (command("dissolve --yes"), OLD._replace(state_files=frozenset(["ledger.dissolved-1"])), OLD),
+    ],
+)
+def test_a_promise_is_compared_with_the_processes_and_files(action, kept, broken):
+    result = Result(action, 0, "", 1, seen().machines, at_start=OLD)
+    assert keeps_promise(result._replace(at_exit=kept), seen(), seen())
+    assert not keeps_promise(result._replace(at_exit=broken), seen(), seen())
+
+
+def test_a_removal_may_stop_what_was_adopted_a_moment_earlier():
+    before = doctored(seen(), "db1", ties={}, guarded=frozenset())
+    after = doctored(before, "db1", running={})
+    actions = service_add(before, "db1", "web", LINE), command("service remove")
+    results = [Result(action, 0, "", 1, after.machines) for action in actions]
+    assert claims(judges.judge_step(results, before, after)) == ""
+    assert claims(judges.judge_step(results[1:], before, after)) == "O2"
+
+
+def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
+    def verdict(after):
+        result = Result(command("pause"), 3, "", 1, after.machines, is_repeated=True)
+        return claims(judges.judge_step([result], seen(), after))
+
+    assert [verdict(after) for after in (seen(), PAUSED, seen(paused="web"))] == ["", "", "O4"]
+
+
+@pytest.mark.parametrize(
+    ("view", "expected"),
+    [
+        (seen(), ""),
+        (PAUSED, ""),
+        (seen(on=None, state="down", problems=[DOWN]), ""),
+        (seen(on=None, state="down"), "O5"),
+        (seen(state="down", problems=[DOWN]), "O5"),
+        (seen()._replace(exit_code=5), "O5"),
+        (doctored(seen(), "db1", running={}), "O5"),
+        (doctored(seen(), "db1", is_cut=True), "O5"),
+        (doctored(seen(), "db2", ties={}), "O5"),
+        (doctored(seen(), "db2", jobs={"report": "work"}), "O5"),
+        (doctored(PAUSED, "db2", running={WEB: 8}), "O5"),
+    ],
+)
+def test_the_status_is_compared_with_the_machines(view, expected):
+    assert claims(judges.unrest(view)) == expected
+
+
+def test_a_healing_follows_the_hint_and_misses_the_work():
+    down = seen(on=None, state="down", problems=[DOWN])
+    assert [str(action) for action in remedies(down)] == ["db2: systemctl start web"]
+    assert (claims(judges.missing_work(down)), claims(judges.missing_work(seen()))) == ("O6", "")
+
+
+def test_a_traceback_is_found():
+    assert claims(judges.tracebacks({"db1": "up\nTraceback (most recent call last):\n"})) == "O7"
+    assert claims(judges.tracebacks({"db1": "up\n"})) == ""
+
+
+def test_a_seed_and_a_record_give_the_same_step_again():
+    for seed in range(500):
+        step = draw_step(random.Random(seed), seen())
+        assert step == draw_step(random.Random(seed), seen()) == Step.from_json(json.dumps(step))

@@ -1,0 +1,21 @@
+"""How members are started, watched and stopped on one host with systemd."""
+
+import pytest
+
+from tests.hosts.group_trials import TRIALS
+from tests.hosts.machine import Site, obstacle
+from tests.support.needs import demand
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def host():
+    demand(obstacle())
+    with Site(1) as site:
+        yield site["db1"]
+
+
+@pytest.mark.parametrize("name", TRIALS)
+def test_a_group(host, name):
+    host.do(f"/opt/polity/bin/python -m tests.hosts.group_trials {name}", timeout_s=110)

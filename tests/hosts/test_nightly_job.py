@@ -1,0 +1,53 @@
+"""docs/recipes/nightly-job.md on three hosts, with a plug pulled before the job and one in the middle of it.
+
+`test_jobs.py` has the timer itself start a job.
+"""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from tests.hosts.fixtures import Sites
+from tests.hosts.hosts import on_all, set_up, wait_for
+from tests.hosts.recipe_pages import commands
+
+PAGE = "nightly-job"
+JOB = """#!/bin/sh
+hostname >>/run/shared/started
+until [ -e /run/shared/may-end ]; do sleep 0.1; done
+"""
+
+
+@pytest.mark.release
+def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None:
+    wait_for(lambda: time.strftime("%H:%M", time.gmtime()) != "02:59", 70, "the next slot to begin")
+    site = new_site()
+    set_up(site)
+    db1, worker, idle = site.hosts
+    for host in site.hosts:
+        host.install("/usr/local/bin/run-backup", JOB, mode=0o755)
+    (add,) = commands(PAGE, "Set it up")
+    on_all(site, add.replace(" -- ", " --lease 4 -- "))  # the default is 51 s
+    start, check = commands(PAGE, "Check it")
+    (repeat,) = commands(PAGE, "Pull a plug")
+    (listing,) = commands(PAGE, "If a job did not run")
+    started = site.shared / "started"
+    started.touch()
+
+    site.pull_plug(db1)
+    worker.do(f"systemd-run {start}")
+    wait_for(started.read_text, 30, "the job to start")
+    assert idle.run(start).returncode == 3
+    site.plug_in(db1)
+    wait_for(lambda: "is running" in db1.run(check).stdout, 30, "the returned node to report the job")
+
+    site.pull_plug(worker)
+    wait_for(lambda: "was cut off" in db1.run(check).stdout, 60, "the job to count as cut off")
+    (site.shared / "may-end").touch()
+    assert "timer" not in db1.do(listing), "it has started with the boot"
+    assert started.read_text().split() == [worker.name]
+    db1.do(repeat)
+    assert started.read_text().split() == [worker.name, "db1"]
+    db1.do(check)

@@ -1,0 +1,184 @@
+"""`polity init` and `polity join` on hosts with systemd. `test_debian.py` follows the README with them."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.hosts.hosts import KEY, install_unit, wait_for
+from tests.support.shapes import mismatches
+
+pytestmark = pytest.mark.slow
+
+JOIN = "polity join 10.0.0.1 </run/shared/key"
+FILES = "find /etc/serf /etc/polity /var/lib/serf -type f 2>/dev/null || true"
+
+
+def answer(host, command):
+    found = json.loads(host.do(f"{command} --json", timeout_s=90))
+    assert mismatches(found) == []
+    return found
+
+
+def refusal(host, command, code):
+    done = host.run(command, timeout_s=90)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stderr
+
+
+def drop(host, rule):
+    host.do("nft flush ruleset; nft add table inet f")
+    host.do(f"nft 'add chain inet f c {{ type filter hook input priority 0; {rule} drop; }}'")
+
+
+def quorum(host):
+    found = json.loads(host.do("polity voters --json"))
+    return found["quorum"], [row["node"] for row in found["voters"] if row["enrolled"] and row["answers"]]
+
+
+@pytest.mark.release
+def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new_site):
+    site = new_site()
+    install_unit(site)
+    db1, db2, db3 = site.hosts
+    waited = refusal(db2, "polity join 10.0.0.1 --timeout 2", 7)
+    assert "refuses connections to TCP port 7946; waiting up to" in waited
+    assert '"node_name": "db1"' in db1.do("polity init --dry-run")
+    assert db1.do(FILES) == ""
+    said = db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    (key,) = json.loads(db1.read("/var/lib/serf/keyring"))
+    assert "7946 (TCP and UDP)" in said
+    assert key not in said + db1.do("cat /etc/serf/*; cat /proc/[0-9]*/cmdline")
+    assert db1.do("stat -c %a /var/lib/serf/keyring") == "600\n"
+    serf = db1.property("serf", "MainPID")
+
+    assert "key is missing" in refusal(db2, "polity join 10.0.0.1", 2)
+    assert "has another key" in refusal(db2, "serf keygen | polity join 10.0.0.1", 2)
+    assert "name db1 is taken by the node at 10.0.0.1" in refusal(db2, f"{JOIN} --name db1", 2)
+    assert "does not have the address 10.0.0.7" in refusal(db2, f"{JOIN} --address 10.0.0.7", 2)
+    assert "is this machine" in refusal(db2, "polity join 10.0.0.2", 2)
+    drop(db1, "tcp dport 7946")
+    assert "TCP port 7946 of 10.0.0.1 does not answer" in refusal(db2, f"{JOIN} --timeout 1", 7)
+    assert db2.do(FILES) == ""
+    drop(db1, "iif eth0 udp dport 7946")
+    assert "open UDP port 7946" in refusal(db2, JOIN, 7)
+    drop(db1, "iif eth0 tcp dport 7374")
+    second = answer(db2, "polity join 10.0.0.1")
+    assert (second["outcome"], second["files"]) == ("waiting", [])
+    assert "open TCP port 7374" in second["hint"]
+    db1.do("nft flush ruleset")
+    assert "needs at least 3 voters" in refusal(db2, "polity elect early", 8)
+
+    db3.do("polity init --expect 5")  # by mistake
+    assert answer(db3, JOIN)["outcome"] == "ready"
+    assert quorum(db1) == (2, ["db1", "db2", "db3"])
+    assert "polity-join" not in db1.do("serf members")
+    again = answer(db1, "polity init")
+    assert (again["outcome"], again["files"], again["commands"]) == ("ready", [], [])
+    assert db1.property("serf", "MainPID") == serf
+    assert answer(db1, "polity init --key-file /run/shared/key")["files"] == []
+    assert "may have one already" in refusal(db1, "polity init --expect 1 --key-file /run/shared/key", 2)
+    assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
+
+
+@pytest.mark.release
+def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote(new_site):
+    site = new_site()
+    install_unit(site)
+    db1, db2, db3 = site.hosts
+    own = {
+        db1: {"node_name": "one", "rpc_addr": "127.0.0.1:7000", "rpc_auth": "secret", "tags": {"rack": "7"}},
+        db2: {"node_name": "two", "tags_file": "/var/tags", "event_handlers": ["user:x=true"]},
+    }
+    rpc = "-rpc-addr=127.0.0.1:7000 -rpc-auth=secret"
+    for host, settings in own.items():
+        settings |= {"bind": f"10.0.0.{host.name[2:]}", "encrypt_key": KEY}
+        host.install("/etc/serf/mine.json", json.dumps(settings))
+        host.do("systemctl start serf")
+    wait_for(lambda: db1.run(f"serf join {rpc} 10.0.0.2").returncode == 0, 20, "the two to meet")
+    db1.do(f"serf tags {rpc} -set load=low")
+    serf = db2.property("serf", "MainPID")
+
+    assert "its node is called one" in refusal(db1, "polity init --name other", 2)
+    assert "has no polity" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
+    assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
+    assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
+    (site.shared / "key").write_text(KEY)
+    assert answer(db3, f"{JOIN} --hook --no-vote")["outcome"] == "ready"
+    assert answer(db3, JOIN)["commands"] == []
+    assert "db3 holds a" in db3.do("polity elect a")
+    assert quorum(db1) == (2, ["one", "two"])
+    assert [host.property("polity", "ActiveState") for host in site.hosts] == [
+        "inactive",
+        "active",
+        "inactive",
+    ]
+    for host, settings in own.items():
+        assert json.loads(host.read("/etc/serf/mine.json")) == settings
+    tags = json.loads(db2.do("serf members -name one -format json"))["members"][0]["tags"]
+    assert (tags["rack"], tags["load"]) == ("7", "low")
+    assert db2.property("serf", "MainPID") == serf
+    db2.do("systemctl restart serf")  # which fails with both tags and a tags_file
+
+    assert answer(db3, f"{JOIN} --vote --agent")["outcome"] == "ready"
+    wait_for(lambda: quorum(db3) == (2, ["db3", "one", "two"]), 20, "three voters")
+
+
+def test_without_systemd_the_commands_say_what_to_start_and_the_agents_found_the_polity(new_site):
+    site = new_site()
+    for host in site.hosts:
+        host.install("/etc/polity/polity.toml", "[voters]\ntend_every_s = 1\n")
+        command = "polity init" if host.name == "db1" else JOIN
+        found = answer(host, f"unshare -m sh -c 'mount -t tmpfs tmpfs /run/systemd; \"$@\"' - {command}")
+        assert found["outcome"] == "not_started"
+        assert found["by_hand"] == ["serf agent -config-dir=/etc/serf", "polity agent"]
+        for line in found["by_hand"]:
+            host.do(f"systemd-run {line}")
+        wait_for(lambda: host.run("serf members").returncode == 0, 20, "Serf")  # noqa: B023
+        host.do("cp /var/lib/serf/keyring /run/shared/key")
+    wait_for(lambda: site["db1"].run("polity voters").returncode == 0, 30, "the founding")
+    wait_for(lambda: quorum(site["db1"]) == (2, ["db1", "db2", "db3"]), 10, "all voters")
+
+
+@pytest.mark.release
+def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
+    site = new_site()
+    install_unit(site)
+    db1, db2, db3 = site.hosts
+    db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nExecStart=\nExecStart=serf agent\n")
+    assert "options of its own" in refusal(db3, "systemctl daemon-reload; polity init", 8)
+    db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nUser=nobody\nExecStartPre=\n")
+    assert "is masked" in refusal(db3, "systemctl daemon-reload; systemctl mask serf; polity init", 8)
+    db3.do("systemctl unmask serf")
+    db1.do("polity init --expect 1 --hook; cp /var/lib/serf/keyring /run/shared/key; polity elect a")
+    assert "still enrolled" in answer(db1, "polity init --no-vote")["hint"]
+    db1.do("polity init --vote --agent")
+    db2.do(JOIN)
+    db3.do(JOIN)
+
+    # The first node is cut off, and has lost its ledger.
+    db1.do("ip route add unreachable 10.0.0.2/31; systemctl kill -s KILL serf; systemctl stop polity serf")
+    db1.do("rm -r /var/lib/polity /var/lib/serf/snapshot")  # Serf forgets failed nodes by itself too
+    assert "may have a polity" in refusal(db1, "polity init --expect 1", 8)
+    assert answer(db1, "polity init")["outcome"] == "waiting"
+    assert "needs at least 3 voters" in refusal(db1, "polity elect a", 8)
+
+    # It is installed anew, with another key.
+    db1.do(
+        "systemctl stop polity serf; rm -r /etc/serf/* /var/lib/serf; ip route del unreachable 10.0.0.2/31"
+    )
+    db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    wait_for(lambda: "db1" not in db2.do("serf members -status alive"), 30, "db2 to miss the old db1")
+    assert "is in another cluster" in refusal(db2, JOIN, 2)
+    db2.do("systemctl stop polity serf")
+    assert "belongs to a polity" in refusal(db2, JOIN, 8)
+
+
+@pytest.mark.release
+def test_two_nodes_of_one_name_do_not_both_join(new_site):
+    site = new_site()
+    install_unit(site)
+    site["db1"].do("polity init; cp /var/lib/serf/keyring /run/shared/key")
+    with ThreadPoolExecutor() as pool:
+        done = list(pool.map(lambda host: host.run(f"{JOIN} --name twin", timeout_s=90), site.hosts[1:]))
+    assert any("name twin is taken" in each.stderr for each in done), done
