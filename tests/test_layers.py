@@ -153,7 +153,7 @@ def test_modules_import_each_other_in_no_circle():
 @pytest.mark.parametrize(
     ("package", "source"),
     [
-        ("client", "from polity_cli.cli import who"),
+        ("client", "from polity_cli.cli.roles import who"),
         ("client", "def f():\n    from polity_cli import agent"),
         ("run", "import polity_cli.watch.poller"),
         ("consensus", "try:\n    pass\nexcept E:\n    import random"),

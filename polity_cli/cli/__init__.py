@@ -1,1 +1,1 @@
-"""The commands of `polity`, one file for each."""
+"""The commands of `polity`, one file for each, in a folder for each subject."""

@@ -5,7 +5,7 @@ from importlib import import_module
 
 import click
 
-from polity_cli.cli.terminal import write_answer
+from polity_cli.cli.common.terminal import write_answer
 from polity_cli.errors import BadInput
 from polity_cli.version import __version__
 
@@ -17,12 +17,37 @@ SECTIONS = {
     "Advanced commands": ("voters", "guard", "agent", "serf-config", "found", "succeed", "dissolve"),
 }
 COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
-"""In the order of `polity --help`. Each is a function of that name in a module of that name, with _ for -."""
+"""In the order of `polity --help`."""
+
+_FOLDERS = {
+    "jobs": ("job",),
+    "maintenance": ("drain", "pause", "pin", "rebalance", "resume", "undrain", "unpin", "upgrade"),
+    "membership": ("dissolve", "found", "voters"),
+    "monitoring": ("clear", "doctor", "metrics", "notify", "status"),
+    "roles": (
+        "elect",
+        "forget",
+        "guard",
+        "log",
+        "recall",
+        "resign",
+        "roles",
+        "succeed",
+        "transfer",
+        "watch",
+        "who",
+    ),
+    "runs": ("run", "slots"),
+    "services": ("service",),
+    "setup": ("agent", "demo", "export", "init", "join", "serf_config"),
+}
+"""Each command is a function of its name in a module of its name, with _ for -."""
 
 
 def _load(name: str) -> click.Command:
     name = name.replace("-", "_")
-    command: click.Command = getattr(import_module(f"polity_cli.cli.{name}"), name)
+    folder = next(folder for folder, names in _FOLDERS.items() if name in names)
+    command: click.Command = getattr(import_module(f"polity_cli.cli.{folder}.{name}"), name)
     return command
 
 

@@ -10,10 +10,10 @@ from typing import NoReturn
 
 import click
 
-from polity_cli.cli import terminal
-from polity_cli.cli.answer import failure, report
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import failure, report
+from polity_cli.cli.common.interruption import handle_stop_signals, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
-from polity_cli.cli.interruption import handle_stop_signals, stop_timer
 from polity_cli.cli.typography import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.system.shortage import shortage

@@ -1,6 +1,6 @@
 """How an answer is printed."""
 
-from polity_cli.cli.answer import Answer, report
+from polity_cli.cli.common.answer import Answer, report
 
 
 def test_a_note_keeps_its_lines_and_each_is_escaped(capsys):

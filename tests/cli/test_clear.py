@@ -2,9 +2,9 @@
 
 import json
 
-from polity_cli.cli import clear
+from polity_cli.cli.common.interruption import Interruption
 from polity_cli.cli.group import cli
-from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.monitoring import clear
 
 
 def test_an_agent_that_does_not_answer_is_an_error(nodes, monkeypatch, capsys):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.cli.electorate_text import founded
-from polity_cli.cli.voters import voter_table
+from polity_cli.cli.common.electorate_text import founded
+from polity_cli.cli.membership.voters import voter_table
 from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.membership.voters import VoterList, VoterStatus

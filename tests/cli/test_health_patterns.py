@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.cli.run_options import health_of
+from polity_cli.cli.runs.options import health_of
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.cli.log import _lines
+from polity_cli.cli.roles.log import _lines
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, Tenure, leased_claim
 from polity_cli.run.slots.attempts import attempt_slot

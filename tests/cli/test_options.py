@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from polity_cli.cli.options import Location, Percent, Seconds, from_home, reason_option, with_location
+from polity_cli.cli.common.options import Location, Percent, Seconds, from_home, reason_option, with_location
 from tests.support.commands import shell
 
 

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from polity_cli.cli.progress import ProgressLine
+from polity_cli.cli.common.progress import ProgressLine
 from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.cli.results import sentence
+from polity_cli.cli.common.results import sentence
 from polity_cli.consensus.tenure import Tenure
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 import pytest
 
-from polity_cli.cli import terminal
-from polity_cli.cli.interruption import Interruption
-from polity_cli.cli.options import Location, Options
-from polity_cli.cli.run import run as run_command
-from polity_cli.cli.run_command import execute
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.interruption import Interruption
+from polity_cli.cli.common.options import Location, Options
+from polity_cli.cli.runs.execution import execute
+from polity_cli.cli.runs.run import run as run_command
 from polity_cli.errors import BadConfiguration, BadInput, NoQuorum
 from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
@@ -78,8 +78,8 @@ def test_a_role_is_given_back_unless_the_user_keeps_it(
 )
 def test_new_privileges_are_denied_only_on_request(monkeypatch, words, denied):
     programs = []
-    monkeypatch.setattr("polity_cli.cli.run.renounce", programs.append)
-    monkeypatch.setattr("polity_cli.cli.run_command.execute", lambda *_, **__: 0)
+    monkeypatch.setattr("polity_cli.cli.runs.run.renounce", programs.append)
+    monkeypatch.setattr("polity_cli.cli.runs.execution.execute", lambda *_, **__: 0)
     for name in ("never_wait_for_stderr", "log_to_terminal"):  # they would change the whole test process
         monkeypatch.setattr(terminal, name, lambda: None)
     argv = ["job", *words, "--", "true"]

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.cli.options import Location, Options
-from polity_cli.cli.run_command import check
+from polity_cli.cli.common.options import Location, Options
+from polity_cli.cli.runs.execution import check
 from polity_cli.run.job import Job
 from tests.support.commands import environment, listener, polity, shell
 from tests.support.needs import demand

@@ -6,8 +6,9 @@ from math import inf
 import click
 import pytest
 
-from polity_cli.cli import run_command, terminal
-from polity_cli.cli.run import run
+from polity_cli.cli.common import terminal
+from polity_cli.cli.runs import execution as run_command
+from polity_cli.cli.runs.run import run
 from polity_cli.errors import BadInput
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.cli import run_report
+from polity_cli.cli.runs import report as run_report
 from tests.support.commands import shell
 from tests.support.shapes import mismatches
 

@@ -42,8 +42,8 @@ def late(node, module, after, *words):
     """Runs a command whose time limit ends just as the function `after` of its module returns."""
     program = f"""
 import sys
-import polity_cli.cli.{module} as command
-from polity_cli.cli.invocation import Invocation
+import polity_cli.cli.roles.{module} as command
+from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.main import main
 
 owner = Invocation if {after!r} == "connect" else command

@@ -7,9 +7,9 @@ from math import ceil
 import pytest
 from click.testing import CliRunner
 
-from polity_cli.cli import status as command
-from polity_cli.cli.interruption import Interruption
-from polity_cli.cli.status_text import screen
+from polity_cli.cli.common.interruption import Interruption
+from polity_cli.cli.monitoring import status as command
+from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.idle import IdleCause
@@ -146,7 +146,10 @@ def test_watch_shows_each_change_once_and_outlasts_a_lost_quorum(status, said):
 @pytest.fixture
 def said(monkeypatch):
     said = []
-    for name in ("polity_cli.cli.terminal.write_answer", "polity_cli.cli.status.write_answer"):
+    for name in (
+        "polity_cli.cli.common.terminal.write_answer",
+        "polity_cli.cli.monitoring.status.write_answer",
+    ):
         monkeypatch.setattr(name, lambda text: said.append(text) or True)
     return said
 

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.cli import stderr
-from polity_cli.cli.terminal import printable
+from polity_cli.cli.common import stderr
+from polity_cli.cli.common.terminal import printable
 from tests.support.commands import environment, listener, shell
 from tests.support.terminals import read_to_end
 
@@ -38,8 +38,9 @@ def test_closed_streams_cause_no_traceback(words: str) -> None:
 def test_a_signal_while_stderr_is_blocked_does_not_change_the_exit_code() -> None:
     text = """
 import os, signal
-from polity_cli.cli import main, terminal
-from polity_cli.cli.interruption import Interruption
+from polity_cli.cli import main
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.interruption import Interruption
 unread, full = os.pipe()
 os.set_blocking(full, False)
 try:
@@ -108,7 +109,7 @@ def test_a_file_whose_disk_hangs_holds_up_no_caller(monkeypatch) -> None:
 def test_texts_are_queued_in_order_while_the_pipe_is_full_and_too_many_are_dropped() -> None:
     program = """
 import os
-from polity_cli.cli import stderr
+from polity_cli.cli.common import stderr
 reader, full = os.pipe()
 os.set_blocking(full, False)
 filled = os.write(full, bytes(1 << 20))
@@ -129,7 +130,7 @@ os.write(1, os.read(reader, 100))
 @pytest.mark.parametrize(("is_journal", "priority"), [(False, ""), (True, "<4>")])
 def test_log_lines_are_escaped_and_have_a_priority_only_in_the_journal(tmp_path, is_journal, priority):
     program = """
-from polity_cli.cli.terminal import log_to_terminal
+from polity_cli.cli.common.terminal import log_to_terminal
 from polity_cli.system.log import logger
 log_to_terminal()
 logger.debug("hidden")

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import click
 
+from polity_cli.cli.common.options import EXIT_CODES
 from polity_cli.cli.group import SECTIONS, cli
-from polity_cli.cli.options import EXIT_CODES
 
 _HEAD = """\
 # Commands

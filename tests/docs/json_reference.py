@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from polity_cli.cli.options import EXIT_CODES
+from polity_cli.cli.common.options import EXIT_CODES
 from polity_cli.wire.mirrors import MirrorState
 from tests.docs.cli_reference import fill
 

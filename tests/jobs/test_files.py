@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from polity_cli.cli import job_add
-from polity_cli.cli.answer import Answer
+from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.group import cli
+from polity_cli.cli.jobs import add as job_add
 from polity_cli.config.settings import load
 from polity_cli.errors import BadInput
 from polity_cli.jobs import admission, output, unit_files

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.cli.status_text import screen
+from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.client import reports
 from polity_cli.reports.board import Board
 from polity_cli.status.judge import judge

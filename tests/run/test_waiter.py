@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.cli.run_frontend import TerminalFrontend
+from polity_cli.cli.runs.frontend import TerminalFrontend
 from polity_cli.client.client import Client
 from polity_cli.errors import LostElection, SerfUnreachable, SlotTaken
 from polity_cli.run.frontend import Frontend

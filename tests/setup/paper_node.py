@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.cli.common.interruption import Interruption
+from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
-from polity_cli.cli.interruption import Interruption
-from polity_cli.cli.invocation import Invocation
 from polity_cli.errors import SerfError
 from polity_cli.jobs import install, on_calendar
 from polity_cli.jobs.inventory import report_of

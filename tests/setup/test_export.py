@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from polity_cli.cli.job import add as job_add
-from polity_cli.cli.service_add import add as service_add
+from polity_cli.cli.jobs.job import add as job_add
+from polity_cli.cli.services.add import add as service_add
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 from polity_cli.setup.export import AddLine, script

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.cli import node_setup
+from polity_cli.cli.setup import node_setup
 from polity_cli.setup.readiness import Readiness
 from polity_cli.status.status import Status
 from polity_cli.system.clock import Deadline

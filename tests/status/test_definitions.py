@@ -4,8 +4,8 @@ import shlex
 
 import pytest
 
-from polity_cli.cli.job import add as job_add
-from polity_cli.cli.service_add import add as service_add
+from polity_cli.cli.jobs.job import add as job_add
+from polity_cli.cli.services.add import add as service_add
 from polity_cli.jobs.inventory import report_of
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.units.tie import Line, Tie

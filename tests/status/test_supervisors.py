@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.cli import service_list
+from polity_cli.cli.services import listing as service_list
 from polity_cli.http.metrics import _work
 from polity_cli.run.pins import Pin
 from tests.status.facts import NOW, held, service

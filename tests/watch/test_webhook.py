@@ -370,7 +370,7 @@ def test_the_optional_library_requests_is_needed_only_for_a_webhook(tmp_path: Pa
     program = (
         "import sys\n"
         "from polity_cli import agent\n"
-        "from polity_cli.cli import watch as command\n"
+        "from polity_cli.cli.roles import watch as command\n"
         "from polity_cli.watch.webhook import WebhookSink\n"
         "print('requests' in sys.modules)\n"
         "WebhookSink('http://127.0.0.1:1/', sys.argv[1], timeout_s=1, stop=None)\n"

@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 
-import polity_cli.cli.status  # noqa: F401
+import polity_cli.cli.monitoring.status  # noqa: F401
 from polity_cli.cli.main import main
 
 _HANGS_S = 60

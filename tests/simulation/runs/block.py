@@ -16,7 +16,7 @@ from tests.judges.runs import Event
 from tests.simulation.runs.call import Call
 
 if TYPE_CHECKING:
-    from polity_cli.cli.options import Options
+    from polity_cli.cli.common.options import Options
     from polity_cli.run.held_role import HeldRole
     from polity_cli.run.job import Job
 

@@ -7,8 +7,8 @@ from functools import partial
 from signal import SIGTERM
 from typing import TYPE_CHECKING
 
-from polity_cli.cli.options import Location, Options
-from polity_cli.cli.run_command import execute
+from polity_cli.cli.common.options import Location, Options
+from polity_cli.cli.runs.execution import execute
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from tests.judges.runs import Event

@@ -11,7 +11,7 @@ import signal
 from math import inf
 from typing import TYPE_CHECKING
 
-from polity_cli.cli.resign import resign
+from polity_cli.cli.roles.resign import resign
 from polity_cli.run.holder import Order
 from polity_cli.run.process.watchdog_link import duty_of
 from polity_cli.run.run_locks import showing_command

@@ -16,8 +16,8 @@ from itertools import product
 from math import inf
 from typing import TYPE_CHECKING
 
-from polity_cli.cli import terminal
-from polity_cli.cli.interruption import Interruption
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.interruption import Interruption
 from polity_cli.client import gate
 from polity_cli.client.client import Client, open_session
 from polity_cli.client.follow import Follower

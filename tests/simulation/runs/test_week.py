@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.cli import terminal
+from polity_cli.cli.common import terminal
 from polity_cli.consensus import tenure
 from polity_cli.run.held_role import HeldRole
 from tests.judges.operation import Violation

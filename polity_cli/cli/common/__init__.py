@@ -1,0 +1,1 @@
+"""What commands share: options, the invocation, signals, and output."""

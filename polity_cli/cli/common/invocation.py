@@ -1,0 +1,233 @@
+"""One invocation of a command: its connection, deadline, signals and progress line, and how it reports.
+
+A command looks like this:
+
+    with open_invocation("roles", options) as invocation:
+        session = invocation.connect()
+        ...
+        return invocation.report(answer)
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import cached_property, partial
+from math import inf
+from time import monotonic
+from typing import TypeVar
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer, failure, report
+from polity_cli.cli.common.interruption import Interrupted, Interruption
+from polity_cli.cli.common.options import Options
+from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.client.client import Client
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.gate import Caller, admitted
+from polity_cli.client.local import node_name, open_ledger
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.maintenance.patience import Patience
+from polity_cli.membership.first_election import RETRY_S
+from polity_cli.system.clock import Deadline
+from polity_cli.system.disks import hung_disk
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire.report import HUNG_S
+
+T = TypeVar("T")
+_NEED_LEDGER = "dissolve", "voters rescue"
+
+
+class Invocation:
+    """The state of a running command. `command` is the command's name in JSON, such as "voters add"."""
+
+    def __init__(self, command: str, options: Options) -> None:
+        self.command = command
+        self.options = options
+        self.interruption = Interruption()
+        self.restart_clock()
+        self._progress = ProgressLine(verbose=options.verbose, started=self._started)
+        self._resources = ExitStack()
+        self._client: Client | None = None
+        self._session: Session | None = None
+
+    @cached_property
+    def settings(self) -> Settings:
+        return self.options.location.settings()
+
+    @property
+    def session(self) -> Session:
+        """The session that `connect` has opened."""
+        assert self._session is not None
+        return self._session
+
+    def restart_clock(self) -> None:
+        """Count `seconds` and the deadline from now."""
+        self._started = monotonic()
+        self.deadline = Deadline(self.options.timeout)
+
+    def seconds(self) -> float:
+        """Return the seconds since the command started, to the millisecond."""
+        return round(monotonic() - self._started, 3)
+
+    def client(self) -> Client:
+        """The command's client. If this node's disk hangs, it asks the other nodes alone."""
+        if self._client is None:
+            self._client = Client(self.settings)
+            if self.command not in _NEED_LEDGER and self._client.avoid_hung_disk(self._disk_limit_s):
+                self._progress.clear()
+                terminal.say(
+                    f"polity: {hung_disk(self.settings.state_dir)}; going on without this node's ledger"
+                )
+        return self._client
+
+    @property
+    def _disk_limit_s(self) -> float:
+        return min(HUNG_S, self.options.timeout / 2)
+
+    def connect(self, *, warn_of_rollbacks: bool = True) -> Session:
+        """Connect to the local Serf agent and return a session.
+
+        Once connected, a stop signal no longer aborts the command at once: the operation first gets time to
+        report its outcome.
+        """
+        self._await_agent()
+        progress = self._progress
+        session = self._session = self._resources.enter_context(
+            self.client().session(self.interruption, self.options.timeout, watch=progress)
+        )
+        self._resources.callback(
+            lambda: progress.end(
+                session.undecodable_answers, session.rolled_back if warn_of_rollbacks else ()
+            )
+        )
+        progress.members = session.members
+        self.interruption.defer_signals()
+        return session
+
+    def patience(self) -> Patience:
+        """For work that waits for other nodes. It says what it waits for, in a log too."""
+        self.connect()
+        self.close()
+        client = self._client
+        progress = self._progress
+        assert client is not None
+        self._resources.callback(progress.clear)
+
+        def report(text: str) -> None:
+            progress.clear()
+            terminal.say(f"polity: waiting: {text}")
+
+        watch = progress if self.options.verbose else lambda event: None
+        open_session = partial(client.session, self.interruption, watch=watch)
+        return Patience(open_session, self.deadline, self.interruption, report, retry=self.options.wait)
+
+    def open_ledger(self) -> tuple[str, Ledger]:
+        """Return this node's name and ledger, for --cached.
+
+        The name comes from the local Serf agent. No voter is asked.
+        """
+        self._await_agent()
+        with connect_to_serf(self.settings, self.options.timeout) as serf:
+            node = node_name(serf)
+        self._progress.clear()
+        self.interruption.defer_signals()
+        if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
+            raise hung_disk(self.settings.state_dir)
+        ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
+        return node, self._resources.enter_context(closing(ledger))
+
+    @contextmanager
+    def admitted(self, caller: Caller) -> Iterator[None]:
+        """Wait for the other commands of this node, if it has no agent.
+
+        The wait does not count towards the default time limit. A limit that the user has set is kept, and
+        half of it is left for the voters.
+        """
+        is_fixed = self.options.has_timeout
+        started_s = monotonic()
+        with admitted(
+            self.session,
+            caller,
+            self.options.timeout,
+            wait_s=self.deadline.left_s() / 2 if is_fixed else inf,
+            is_fixed=is_fixed,
+            on_wait=self._progress.note,
+        ):
+            if not is_fixed:
+                self.deadline.at_s += monotonic() - started_s
+            yield
+
+    def with_retries(self, operation: Callable[[], T]) -> T:
+        """Call `operation`. With --wait, retry while too few voters answer for a quorum or a founding."""
+        while True:
+            try:
+                return operation()
+            except (NoQuorum, FoundingRefused) as error:
+                if not self.options.wait or self.deadline.left_s() <= RETRY_S or self.interruption.signal:
+                    raise
+                self._progress.note(str(error))
+                self.interruption.wait(RETRY_S)
+
+    def report(self, answer: Answer, *, is_error_shown: bool = False) -> int:
+        """End the session, print the answer with the key `command` added, and return the exit code."""
+        self.close()
+        code = None
+        error = answer.error
+        # A decided outcome keeps its own exit code, even after a signal.
+        if self.interruption.signal and error is not None and _is_undecided(error):
+            code = 128 + self.interruption.signal
+            may = "may still" if error.exit_code == OutcomeUnknown.exit_code else "cannot"
+            terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
+        elif self.interruption.signal and isinstance(error, ElectionAborted):
+            code = 128 + self.interruption.signal
+        answer = answer._replace(data={"command": self.command, **answer.data})
+        return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)
+
+    def close(self) -> None:
+        """End the session or close the ledger, and remove the progress line. May be called twice."""
+        self._resources.close()
+
+    def disconnect(self) -> None:
+        """Close the client. This waits for the disk, so it comes last."""
+        if self._client is not None:
+            with suppress(Interrupted):  # the answer is already printed, so a signal keeps the exit code
+                self._client.close()
+
+    def _await_agent(self) -> None:
+        """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
+        line = f"waiting for the Serf agent at {self.settings.rpc_addr}"
+        self._resources.callback(self._progress.clear)
+        self.interruption.listen(lambda: self._progress.draw(line))
+
+
+@contextmanager
+def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
+    """Yield an invocation. If the block raises PolityError or Interrupted, report that as the answer.
+
+    Click then returns the exit code to `main`, as if the command had returned it.
+    """
+    invocation = Invocation(command, options)
+    interruption = invocation.interruption
+    try:
+        with closing(invocation):
+            yield invocation
+    except PolityError as error:
+        raise click.exceptions.Exit(invocation.report(failure(command, error))) from None
+    except Interrupted:
+        answer = failure(command, PolityError(interruption.message()))
+        code = report(answer, as_json=options.as_json, code=128 + interruption.signal)
+        raise click.exceptions.Exit(code) from None
+    finally:
+        invocation.disconnect()
+
+
+def _is_undecided(error: PolityError) -> bool:
+    """Return whether an operation stopped without a decision.
+
+    FoundingRefused counts too, because an interrupted founding raises that error.
+    """
+    is_undecided = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
+    return is_undecided or isinstance(error, FoundingRefused)

@@ -1,0 +1,152 @@
+"""Shows what a command waits for: one line on a terminal after a second, or every message with --verbose."""
+
+from collections.abc import Callable, Sequence
+from time import monotonic
+
+from polity_cli.cli.common import terminal
+from polity_cli.client.broadcast import Replied, Sent, Waiting
+from polity_cli.consensus.describe import describe
+from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
+from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.consensus.tally import vote_of
+from polity_cli.errors import SerfError
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.transport.port import Node
+
+_SHOWN_AFTER_S = 1.0
+"""Most commands end sooner, and a line that only flickers helps nobody."""
+
+# What an operation waits for in each phase. The phases of a founding are shown under their own names.
+_AWAITED = {
+    "read": "answers",
+    "stand": "votes",
+    "prepare": "promises",
+    "accept": "acceptances",
+}
+_YIELDING = ("yield", "waiting for another founder")
+
+
+class ProgressLine:
+    """Shows the progress of a session, which calls this object with each event.
+
+    Once the session is open, set `members` to a function that returns Serf's members.
+    """
+
+    def __init__(self, *, verbose: bool, started: float) -> None:
+        self.members: Callable[[], tuple[Node, ...]] = tuple
+        self._verbose = verbose
+        self._started = started
+        self._status = terminal.StatusLine(enabled=not verbose)
+        self._queries: dict[bytes, Query] = {}
+        self._attempt = b""
+        self._answered: set[str] = set()
+        """Nodes whose answers counted in this phase."""
+        self._waiting: Waiting | None = None
+        self._answered_since: set[str] = set()
+        """Nodes whose answers counted since the last `Waiting` event."""
+
+    def __call__(self, event: Sent | Replied | Waiting) -> None:
+        match event:
+            case Sent(message=message, again=again):
+                if not isinstance(message, Announce):
+                    if not again:
+                        self._answered = set()
+                        self._waiting = None
+                    self._attempt = message.attempt
+                    self._queries[message.attempt] = message
+                if self._verbose:
+                    self._log_message("--> ", message, " (again)" if again else "")
+            case Replied(node=node, reply=reply, counts=counts):
+                if counts:
+                    self._answered.add(node)
+                    self._answered_since.add(node)
+                if self._verbose:
+                    self._log_message(f"<-- {node}: {self._vote(reply)}", reply, self._why_ignored(event))
+            case Waiting():
+                self._waiting = event
+                self._answered_since = set()
+                if self._verbose:
+                    self._log(self._line())
+        if self._status.is_enabled and self._is_slow():  # each line may cost a call to Serf
+            self.draw(self._line())
+
+    def note(self, text: str) -> None:
+        """Show why the command waits between two attempts."""
+        if self._verbose:
+            self._log(f"waiting: {text}")
+        elif self._is_slow():
+            self.draw(f"waiting: {text}")
+
+    def end(self, unreadable: int, rolled_back: Sequence[str] = ()) -> None:
+        """Remove the status line, and report unreadable answers and nodes whose ledgers were rolled back."""
+        self.clear()
+        self._queries.clear()  # a run may stand by for months
+        if rolled_back:
+            terminal.say(rollback_advice(rolled_back))
+        if unreadable:
+            plural = "" if unreadable == 1 else "s"
+            sender = "another version of polity, or another program"
+            terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
+
+    def draw(self, line: str) -> None:
+        """Replace the status line. A signal handler may call this."""
+        self._status.draw(line)
+
+    def clear(self) -> None:
+        """Remove the status line."""
+        self._status.clear()
+
+    def _is_slow(self) -> bool:
+        return monotonic() - self._started >= _SHOWN_AFTER_S
+
+    def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
+        self._log(f"{before}{describe(message)}{after}")
+
+    def _log(self, line: str) -> None:
+        terminal.say(f"{(monotonic() - self._started) * 1000:7.1f} ms  {line}")
+
+    def _vote(self, reply: Reply) -> str:
+        query = self._queries.get(reply.attempt)
+        if not isinstance(reply, State) or not isinstance(query, Read | Prepare | Accept | Stand):
+            return ""
+        vote = vote_of(query, reply)
+        return f"{vote}; " if vote else ""
+
+    def _why_ignored(self, event: Replied) -> str:
+        if event.reply.attempt not in self._queries:
+            return " (ignored: no query of this command)"
+        if event.rolled_back:
+            return " (ignored: its ledger was rolled back)"
+        if event.counts:
+            return ""
+        if event.reply.attempt != self._attempt:
+            return " (ignored: late, for an earlier attempt)"
+        return f" (ignored: voter {event.reply.voter.hex()} is not enrolled on that node)"
+
+    def _line(self) -> str:
+        waiting = self._waiting
+        if waiting is not None and waiting.what in _YIELDING:
+            return "waiting: another node runs an operation too; trying again in a moment"
+        status = self._voter_status()
+        if waiting is None:
+            have = f"{len(self._answered)} answers"
+            silent = [name for name in status if name not in self._answered]
+        else:
+            silent = [name for name in waiting.nodes if name not in self._answered]
+            # Nodes that answered before this phase may have refused, so only newer answers are added.
+            count = waiting.have + len(self._answered_since.intersection(waiting.nodes))
+            have = f"{count} of {waiting.need} {_AWAITED.get(waiting.what, f'for the {waiting.what}')}"
+        if not silent:
+            return f"waiting: {have}"
+        names = [
+            name if status.get(name, "gone") == MemberStatus.ALIVE else f"{name} ({status.get(name, 'gone')})"
+            for name in silent
+        ]
+        return f"waiting: {have}; no answer yet from {', '.join(names)}"
+
+    def _voter_status(self) -> dict[str, str]:
+        """Return Serf's status for each node with the voters' tag."""
+        try:
+            return {node.name: node.status for node in self.members() if node.votes}
+        except SerfError:
+            return {}  # the operation runs into the same error and reports it

@@ -1,0 +1,43 @@
+"""`--watch` of `polity roles` and `polity voters`: prints the answer again whenever it changes."""
+
+import json
+from collections.abc import Callable
+from time import sleep
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.terminal import print_error, write_answer
+from polity_cli.errors import NoQuorum, PolityError
+
+_INTERVAL_S = 1.0
+
+
+def print_changes(invocation: Invocation, poll: Callable[[], Answer]) -> int:
+    """Poll once a second and print each new answer, until a signal arrives. Return the exit code.
+
+    NoQuorum is printed and polling continues; any other PolityError is raised.
+    """
+    interruption = invocation.interruption
+    previous: object = None
+    while interruption.signal == 0:
+        try:
+            answer = poll()
+            if interruption.signal:
+                break  # the answer may be incomplete
+            current: object = {key: value for key, value in answer.data.items() if key != "seconds"}
+            if current != previous:
+                data = {"command": invocation.command, **answer.data}
+                write_answer(
+                    json.dumps(data) if invocation.options.as_json else f"{answer.text or answer.note}\n"
+                )
+        except NoQuorum as error:
+            current = str(error)
+            if current != previous:
+                print_error(error)
+        except PolityError:
+            if interruption.signal == 0:
+                raise
+            break
+        previous = current
+        sleep(_INTERVAL_S)
+    return 128 + interruption.signal

@@ -1,0 +1,25 @@
+"""The last step of `polity job remove` and `polity service remove`."""
+
+from collections.abc import Mapping
+
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.options import Location
+from polity_cli.client.retirement import Retirement, retire_if_last
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import PolityError
+
+
+def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tuple[bool, str]:
+    """Whether the role is retired, and a sentence on that. `options` are those of the removed unit."""
+    invocation.restart_clock()
+    try:
+        invocation.settings = Location(*map(options.get, Location._fields)).settings()
+        found = retire_if_last(invocation.connect(), role, int(options.get("max", 1)), invocation.deadline)
+    except PolityError as error:  # the removal itself needs no cluster
+        found = Retirement(obstacle=str(error))
+    if found.is_retired:
+        return True, f"No other node has {role}, so the role is retired."
+    if found.nodes:
+        return False, f"{role} is still set up on {', '.join(found.nodes)}."
+    forget = f"polity forget {shell_word(role)}"
+    return False, f"The role {role} is not retired: {found.obstacle}. Once no node has it, run `{forget}`."

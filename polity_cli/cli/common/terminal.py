@@ -1,0 +1,150 @@
+"""Writes to stdout and stderr.
+
+stdout carries only the answer: text, or one JSON object. Everything else goes to stderr.
+"""
+
+import contextlib
+import logging
+import os
+import sys
+from collections.abc import Sequence
+
+from polity_cli.cli.common.stderr import StderrWriter
+from polity_cli.errors import PolityError
+from polity_cli.system.log import JournalFormatter, LineFormatter, log_to, stderr_is_journal
+
+# How long a finished command waits for a blocked stderr to accept the last lines.
+_LAST_LINES_S = 5.0
+
+_writer: StderrWriter | None = None
+"""Writes to stderr after `never_wait_for_stderr`."""
+
+
+def write_answer(text: str) -> bool:
+    """Write a line to stdout, and return False if that fails. A closed pipe does not count as a failure."""
+    if sys.stdout is None:
+        return True
+    try:
+        sys.stdout.write(text + "\n")
+        sys.stdout.flush()
+    except BrokenPipeError:
+        _close_stdout()
+    except OSError as error:
+        _close_stdout()
+        print_error(PolityError(f"cannot write the answer to stdout: {error.strerror}"))
+        return False
+    return True
+
+
+def print_error(error: PolityError) -> None:
+    """Write an error and its hint to stderr."""
+    say(f"polity: {error}")
+    if error.hint:
+        say(f"  {error.hint}")
+
+
+def say(text: str) -> None:
+    """Write a line to stderr."""
+    if _writer is not None:
+        write_stderr(printable(text) + "\n")
+        return
+    if sys.stderr is None:
+        return
+    with contextlib.suppress(OSError):
+        sys.stderr.write(printable(text) + "\n")
+        sys.stderr.flush()
+
+
+def log_to_terminal(prefix: str = "polity: ") -> None:
+    """Print the log with `say`, each line after `prefix`."""
+    formatter = JournalFormatter if stderr_is_journal() else LineFormatter
+    handler = _SayHandler()
+    handler.setFormatter(formatter(f"{prefix}%(message)s"))
+    log_to(handler)
+
+
+class _SayHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        for line in self.format(record).split("\n"):
+            say(line)
+
+
+def write_stderr(text: str) -> None:
+    """Write text to stderr, bypassing Python's buffer, so that a signal handler may call this."""
+    if sys.stderr is None:
+        return
+    data = text.encode(sys.stderr.encoding or "ascii", "backslashreplace")
+    if _writer is not None:
+        _writer.put(data)
+        return
+    with contextlib.suppress(OSError):
+        os.write(2, data)
+
+
+def never_wait_for_stderr() -> None:
+    """From now on, queue output while stderr is blocked. Only `flush` waits, for a few seconds at most."""
+    global _writer
+
+    _writer = StderrWriter()
+
+
+def columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """The lines of a table."""
+    cells = [[*map(printable, row)] for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in cells]
+
+
+def printable(text: str) -> str:
+    """Escape unprintable characters and newlines, so that remote names cannot control a terminal."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
+
+
+class StatusLine:
+    """A line on a terminal that each `draw` replaces. Writes nothing unless stderr is a terminal."""
+
+    def __init__(self, *, enabled: bool = True) -> None:
+        self.is_enabled = enabled and _has_terminal()
+        self._is_drawn = False
+
+    def draw(self, line: str) -> None:
+        """Show a line. A signal handler may call this."""
+        if self.is_enabled:
+            write_stderr(f"\r\x1b[K{printable(line)[: _width() - 1]}")
+            self._is_drawn = True
+
+    def clear(self) -> None:
+        """Remove the line."""
+        if self._is_drawn:
+            write_stderr("\r\x1b[K")
+            self._is_drawn = False
+
+
+def _has_terminal() -> bool:
+    return sys.stderr is not None and sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
+
+
+def _width() -> int:
+    try:
+        return os.get_terminal_size(2).columns or 80  # some terminals report 0
+    except OSError:
+        return 80
+
+
+def flush() -> None:
+    """Write all buffered output. After `never_wait_for_stderr`, give up on stderr after a few seconds."""
+    for stream in (sys.stdout, sys.stderr):
+        # A stream that was closed at the start is None, which click may have wrapped.
+        with contextlib.suppress(OSError, ValueError, AttributeError):
+            stream.flush()
+    if _writer is not None:
+        _writer.flush(_LAST_LINES_S)
+
+
+def _close_stdout() -> None:
+    """Point stdout to /dev/null, so that Python does not fail again when it flushes."""
+    nothing = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(nothing, sys.stdout.fileno())
+    os.close(nothing)

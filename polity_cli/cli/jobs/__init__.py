@@ -1,0 +1,1 @@
+"""`polity job` and its commands."""

@@ -1,0 +1,128 @@
+"""What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
+
+from contextlib import nullcontext
+from datetime import UTC, datetime
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.jobs import redirection
+from polity_cli.cli.services.add import own_program, preview
+from polity_cli.consensus.shell import shell_line
+from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
+from polity_cli.jobs import admission, install
+from polity_cli.jobs.crontab import crontab_line
+from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.effects import about_other_nodes, rescheduling
+from polity_cli.jobs.on_calendar import on_calendar
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.system import systemd
+from polity_cli.system.clock import utc
+from polity_cli.units.tie import Tie
+from polity_cli.wire.report import WorkReport
+
+_SHOWN_TIMES = 3
+
+
+def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answer:
+    """Check the job and add it. Raises PolityError."""
+    on_calendar(job.schedule, datetime.now(UTC))  # it refuses lines that cron does not know either
+    admission.check_command(job, _warn)
+    if not systemd.is_running():
+        return _for_cron(job, dry_run=dry_run)
+    if not dry_run:
+        install.check_root()
+    tied = {tie.definition().role for tie in Tie.all()}
+    admission.check_node(job, invocation.settings, tied, _warn)
+    others = _ask_cluster(invocation, job, tied)
+    with nullcontext() if dry_run else install.changing(JobUnits.of(job.role)):
+        return _add(invocation, job, others, dry_run=dry_run)
+
+
+def _add(
+    invocation: Invocation, job: Definition, others: dict[str, WorkReport] | None, *, dry_run: bool
+) -> Answer:
+    now = datetime.now(UTC)
+    units = JobUnits.of(job.role)
+    old = units.definition()
+    times = rescheduling(old, job.schedule, now)
+    changes = install.plan(units.files(job._replace(since=times.since), own_program()))
+    data = _facts(job, now) | {"change": times.effect, "files": changes.paths}
+    lines = [_stored(job), *times.lines, *_next_times(job, now)]
+    if others is not None:
+        lines += about_other_nodes(job, others, now)
+
+    if dry_run:
+        heading = f"would enable and start {units.timer}, for:"
+        _warn_if_redirected(invocation, job, heading)
+        return preview(data, changes, [heading, *lines])
+    outcome = "added" if old is None else "changed"
+    if not install.add(units, changes):
+        outcome = "unchanged"
+    heading = f"{job.role} is {outcome} on this node, as:"
+    _warn_if_redirected(invocation, job, heading)
+    return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
+
+
+def _ask_cluster(invocation: Invocation, job: Definition, tied: set[str]) -> dict[str, WorkReport] | None:
+    """Return the job on the other nodes, if known. Machines are also set up before their cluster works."""
+    others = None
+    try:
+        others = admission.check_cluster(invocation.connect(), job, tied, _warn, invocation.deadline)
+    except (NoQuorum, NotFounded, SerfError) as error:
+        _warn(f"the job cannot run yet: {error}. See `polity doctor`")
+    invocation.close()
+    if invocation.interruption.signal:
+        raise NoQuorum("nothing was changed")
+    return others
+
+
+def _next_times(job: Definition, now: datetime) -> list[str]:
+    times = job.schedule.upcoming(now, _SHOWN_TIMES)
+    return [f"{job.role} runs at {job.schedule}, next:", *(f"  {job.schedule.shown(time)}" for time in times)]
+
+
+def _facts(job: Definition, now: datetime) -> dict[str, object]:
+    return {
+        "role": job.role,
+        "schedule": job.schedule.line,
+        "time_zone": job.schedule.zone,
+        "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, _SHOWN_TIMES)],
+        "argv": list(job.argv),
+        "line": _stored(job).strip(),
+        "change": None,
+        "files": [],
+        "crontab": None,
+    }
+
+
+def _for_cron(job: Definition, *, dry_run: bool) -> Answer:
+    """Answer with a line for a crontab, on a machine without systemd."""
+    line = crontab_line(job, own_program())
+    error = Unfit(
+        f"{job.role} was not added, because systemd does not run this machine's services",
+        hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
+    )
+    data = {"outcome": "no_systemd", **_facts(job, datetime.now(UTC)), "crontab": line}
+    if dry_run:
+        return Answer(data, line, note=error.hint)
+    return Answer(data, line, error)
+
+
+def _warn(text: str) -> None:
+    redirection.say(f"warning: {text}")
+
+
+def _stored(job: Definition) -> str:
+    return f"  {shell_line(['polity', *job.add_words()])}"
+
+
+def _warn_if_redirected(invocation: Invocation, job: Definition, heading: str) -> None:
+    """Show the stored line where the user sees it. JSON is redirected on purpose."""
+    if invocation.options.as_json or not redirection.is_redirected():
+        return
+    redirection.repeat_for_user(heading)
+    redirection.repeat_for_user(_stored(job))
+    _warn(
+        "your shell has applied a |, > or < to `polity job add` itself, and the job has only the line shown. "
+        "If that part belongs to the job, add it again with the whole command in single quotes after --shell"
+    )

@@ -1,0 +1,184 @@
+"""`polity job add`, `list`, `logs`, `run` and `remove`, and the command of the units that `add` writes."""
+
+from typing import Any
+
+import click
+
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import (
+    Command,
+    CommandGroup,
+    Location,
+    Options,
+    json_option,
+    seconds_option,
+    with_location,
+    with_options,
+)
+from polity_cli.cli.jobs import add as job_add
+from polity_cli.cli.jobs import listing as job_list
+from polity_cli.cli.jobs import logs as job_logs
+from polity_cli.cli.jobs import redirection
+from polity_cli.cli.jobs import remove as job_remove
+from polity_cli.cli.jobs import run as job_run
+from polity_cli.cli.jobs import supervise as job_supervise
+from polity_cli.cli.jobs.options import JobCommand, definition_of, run_of
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import PolityError
+from polity_cli.jobs import install
+from polity_cli.jobs.output import KEPT_ATTEMPTS
+from polity_cli.run.job import QUERY_TIMEOUT_S
+
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
+_EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Run a command on a schedule, on one node each time.",
+    exits=(2,),
+    example=_EXAMPLE,
+    no_args_is_help=False,
+)
+def job() -> None:
+    """Run a command on a schedule, on one node each time, and read its output on any node."""
+
+
+@job.command(
+    cls=JobCommand,
+    short_help="Set up a job on this node, or change it.",
+    exits=(2, 8, 126, 127, 130),
+    meanings={8: "not root, or no systemd: then it prints a line for cron"},
+    example=_EXAMPLE,
+)
+@seconds_option("--timeout", QUERY_TIMEOUT_S, "How long to wait for the voters. The job is added even so.")
+@_dry_run_option
+@json_option
+@with_location
+def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any) -> int:
+    """Run CMD once in the cluster at each time of a cron line. Give the same line on each node.
+
+    This writes and starts the systemd timer polity-job@ROLE, and prints the line that it has stored and the
+    next three times. A second `add` replaces the options, and says if a new schedule causes an extra or a
+    skipped run. A run that is under way goes on as it began.
+
+    \b
+    Your own shell takes any |, > or && after CMD. Quote a crontab's command:
+      polity job add dump --at @daily --shell 'dump | gzip >dump.gz'
+
+    If CMD cannot start on time, because the last run still works, there is no quorum, or the service of
+    --with is not up, it starts as soon as it can, until its next time or --start-within. Every user of this
+    machine can read CMD and --env, so keep secrets in a file.
+    """
+    with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        try:
+            definition = definition_of(given, location)
+            run_of(definition, given).bounds.check()
+            if given["cron_environment"] is None:
+                definition = install.with_default_environment(definition)
+            if given["cron_umask"] is None:
+                definition = install.with_default_umask(definition)
+            return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
+        except PolityError as error:
+            if not as_json:
+                redirection.say_past_stderr(f"polity: {error}")
+                redirection.say_past_stderr(f"  {error.hint}")
+            raise
+
+
+@job.command(
+    "list",
+    cls=Command,
+    short_help="List the jobs of all nodes.",
+    exits=(2, 7, 8, 130),
+    example="polity job list",
+)
+@json_option
+@with_location
+def list_jobs(as_json: bool, location: Location) -> int:
+    """List each job with its schedule, its next time and its nodes. This needs no quorum.
+
+    A job has several lines if its nodes differ in schedule or command. A command shows only on its own
+    nodes. `polity status` says how the runs have ended.
+    """
+    with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
+        return invocation.report(job_list.carry_out(invocation))
+
+
+@job.command(
+    cls=Command,
+    short_help="Show the end of a job's output, from the node that ran it.",
+    exits=(2, 4, 5, 7, 8, 130),
+    meanings={4: "the job has not run yet", 8: "the output of the last attempt cannot be shown"},
+    example="polity job logs backup",
+)
+@click.argument("role")
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(1, KEPT_ATTEMPTS),
+    metavar="COUNT",
+    help="How many attempts to show [those of the latest slot].",
+)
+@with_options
+def logs(role: str, count: int | None, options: Options) -> int:
+    """Show the last 32 KiB of the output of a job's latest attempts, newest last. This works on any node.
+
+    The journal of the node that ran an attempt has the rest. Everybody who may use the cluster's Serf can
+    read the output, unless the job was added with --private-output.
+    """
+    with open_invocation("job logs", options) as invocation:
+        return invocation.report(job_logs.carry_out(invocation, check_role(role), count))
+
+
+@job.command(
+    cls=Command,
+    short_help="Start a job now, on this node.",
+    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    meanings={
+        3: "nothing was started: the job runs already or is paused, this node is drained or unfit, or the "
+        "service of --with is not up here",
+        123: "the service of --with has left this node during the run",
+    },
+    example="polity job run backup",
+)
+@click.argument("role")
+@json_option
+def run(role: str, as_json: bool) -> int:
+    """Start a job now, as it was added on this node. Show its output, and exit with its code.
+
+    The run counts as one more attempt for the latest slot, so a success makes up for a failed or missed run.
+    It never starts beside another attempt. Ctrl-C stops the job; if the terminal is lost, the job goes on.
+    With --json the job's output goes to stderr.
+    """
+    with open_invocation("job run", Options(as_json=as_json)) as invocation:
+        return job_run.carry_out(invocation, check_role(role))
+
+
+@job.command(
+    cls=Command,
+    short_help="Remove a job from this node.",
+    exits=(2, 8, 130),
+    meanings={8: "no systemd, or not root"},
+    example="polity job remove backup",
+)
+@click.argument("role")
+@_dry_run_option
+@json_option
+def remove(role: str, dry_run: bool, as_json: bool) -> int:
+    """Undo `polity job add` on this node: stop a run that is under way, and delete timer and saved output.
+
+    If all other nodes answer that they do not have the job, its role is retired, as by `polity forget`.
+    """
+    with open_invocation("job remove", Options(as_json=as_json)) as invocation:
+        return invocation.report(job_remove.carry_out(invocation, check_role(role), dry_run=dry_run))
+
+
+@job.command(cls=JobCommand, hidden=True)
+@click.option("--since", type=int, required=True)
+@click.option("--manual", "is_manual", is_flag=True)
+@with_location
+def supervise(since: int, is_manual: bool, location: Location, **given: Any) -> int:
+    """The command of the units that `polity job add` writes. Those units outlive upgrades."""
+    definition = definition_of(given, location)._replace(since=since)
+    return job_supervise.carry_out(definition, run_of(definition, given), location, is_manual=is_manual)

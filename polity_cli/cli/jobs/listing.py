@@ -1,0 +1,54 @@
+"""`polity job list`: the jobs in the nodes' reports."""
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.consensus.shell import shell_line
+from polity_cli.jobs.listing import ListedJob, Listing, list_jobs
+from polity_cli.system.clock import utc
+
+_HEADINGS = "JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND"
+
+
+def carry_out(invocation: Invocation) -> Answer:
+    listing = list_jobs(invocation.connect(), invocation.settings)
+    jobs = [_data(job, listing.services.get(job.role)) for job in listing.jobs]
+    note = ""
+    if listing.silent:
+        note = f"no agent answers on {', '.join(listing.silent)}, so the jobs there are not listed"
+    return Answer({"jobs": jobs, "silent": listing.silent}, _text(listing), note=note)
+
+
+def _data(job: ListedJob, service: str | None) -> dict[str, object]:
+    return {
+        "role": job.role,
+        "schedule": job.schedule.line,
+        "time_zone": job.schedule.zone,
+        "next": None if job.next_time is None else utc(int(job.next_time.timestamp())),
+        "nodes": job.nodes,
+        "added": job.is_added,
+        "argv": None if job.argv is None else list(job.argv),
+        "with": service,
+        "problems": job.problems,
+    }
+
+
+def _text(listing: Listing) -> str:
+    if not listing.jobs:
+        return "no node reports a job; `polity job add` sets one up"
+    lines = terminal.columns([_HEADINGS, *map(_row, listing.jobs)])
+    for job in listing.jobs:
+        lines += [f"{job.role} on {node}: {problem}" for node, problem in job.problems.items()]
+    lines += [f"{role} runs where {service} is up" for role, service in sorted(listing.services.items())]
+    return "\n".join(map(terminal.printable, lines))
+
+
+def _row(job: ListedJob) -> tuple[str, ...]:
+    next_time = "?" if job.next_time is None else job.schedule.shown(job.next_time)
+    return job.role, job.schedule.line, next_time, ", ".join(job.nodes), _command(job)
+
+
+def _command(job: ListedJob) -> str:
+    if job.argv is not None:
+        return shell_line(job.argv)
+    return "(not on this node)" if job.is_added else "(by `polity run`)"

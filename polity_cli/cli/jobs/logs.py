@@ -1,0 +1,54 @@
+"""`polity job logs`: the end of the output of a job's latest attempts."""
+
+import re
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.results import local_time
+from polity_cli.cli.common.terminal import printable
+from polity_cli.errors import RoleUnfilled, Unfit
+from polity_cli.jobs.logs import AttemptLog, latest_attempts, logs_of
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.runs import SlotRun
+
+
+def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
+    session = invocation.connect()
+    runs = invocation.with_retries(lambda: latest_attempts(session, role, count, invocation.deadline))
+    if not runs:
+        raise RoleUnfilled(f"no job {role} has run yet", hint="`polity job list` shows the next times")
+    logs = list(logs_of(session, invocation.settings, role, runs))
+    error = None
+    if logs[-1].why_missing:
+        error = Unfit("cannot show the output of the last attempt", hint=logs[-1].why_missing)
+    data = {"role": role, "attempts": [_data(log) for log in logs]}
+    return Answer(data, "\n\n".join(_block(role, log) for log in logs), error)
+
+
+def _data(log: AttemptLog) -> dict[str, object]:
+    return {
+        "run": log.run.data(),
+        "state": log.output.state,
+        "output": None if log.why_missing else log.output.text,
+        "bytes": log.output.size,
+    }
+
+
+def _block(role: str, log: AttemptLog) -> str:
+    output = log.output
+    lines = [_heading(log.run)]
+    if output.size > len(output.tail):
+        journal = JobUnits.of(role).journal_command
+        lines.append(f"(the end of {output.size:,} bytes; `{journal}` on {log.run.node} has more)")
+    if output.tail:
+        lines += re.split(r"\r*\n|\r", output.text.rstrip("\r\n").expandtabs())
+    else:
+        lines.append(f"({log.why_missing or 'no output'})")
+    return "\n".join(map(printable, lines))
+
+
+def _heading(run: SlotRun) -> str:
+    when = run.slot if run.begun_at is None else local_time(run.begun_at)
+    where = f"{run.node}, " if run.node else ""
+    attempt = f"attempt {run.attempt} " if run.attempt > 1 else ""
+    return f"{where}{when}, {attempt}{run.how_it_ended}"

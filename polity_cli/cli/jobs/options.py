@@ -1,0 +1,209 @@
+"""The options that define a job. Most are those of `polity run`, with the same checks."""
+
+import os
+import re
+from collections.abc import Mapping
+from copy import copy
+from datetime import UTC, datetime
+from math import inf
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from polity_cli.cli.common.options import Location
+from polity_cli.cli.runs.run import RunCommand, bounds_of, run, with_attempts
+from polity_cli.cli.services.add import lasting_location
+from polity_cli.client.drains import check_unreserved
+from polity_cli.client.seats import check_seats
+from polity_cli.consensus.names import composed
+from polity_cli.consensus.shell import shell_line
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import BadInput
+from polity_cli.jobs.definition import Definition, shell_command
+from polity_cli.jobs.environment import check_assignment
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.run.job import Bounds, Job
+from polity_cli.run.slots.cron import slot_of, zone_name
+
+_OF_RUN = (
+    "retries",
+    "retry_delay",
+    "start_within",
+    "max_runtime",
+    "stop_signal",
+    "lease",
+    "check",
+    "grace",
+    "kill_grace",
+    "reason",
+    "linger",
+)
+
+
+class JobCommand(RunCommand):
+    """A command that takes the definition of a job before its own options."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params[:0] = [
+            _param_of_run("role"),
+            click.Argument(["argv"], metavar="[CMD...]", nargs=-1, type=click.UNPROCESSED),
+            click.Option(
+                ["--at"], metavar="'CRON LINE'", required=True, help="When to run: '0 3 * * *', or @daily."
+            ),
+            click.Option(
+                ["--time-zone"],
+                metavar="ZONE",
+                help="The zone of --at, such as Europe/Berlin [the zone that this machine has now].",
+            ),
+            click.Option(
+                ["--shell"],
+                metavar="'COMMAND'",
+                help="In place of CMD: a line for /bin/sh, as in a crontab, with pipes, redirections and &&.",
+            ),
+            click.Option(["--user"], metavar="USER", default="root", help="Run CMD as this user [root]."),
+            click.Option(
+                ["--env"], metavar="NAME=VALUE", multiple=True, help="Set a variable. May be repeated."
+            ),
+            click.Option(["--chdir"], metavar="FOLDER", help="Start CMD in this folder [its user's home]."),
+            click.Option(
+                ["--with", "with_service"],
+                metavar="ROLE",
+                help="Run CMD only on the node where this service is up, and stop it if the service leaves.",
+            ),
+            click.Option(
+                ["--cron-environment/--no-cron-environment"],
+                default=None,
+                help="Give CMD /etc/environment and its user's limits.conf, as cron does "
+                "[on for a new job; an existing job keeps its setting].",
+            ),
+            click.Option(
+                ["--cron-umask/--no-cron-umask"],
+                default=None,
+                help="Give CMD the umask that cron would give it "
+                "[as --cron-environment; an existing job keeps its setting].",
+            ),
+            click.Option(
+                ["--private-output"],
+                is_flag=True,
+                help="`polity job logs` shows the output only to root on the node that ran CMD.",
+            ),
+            *map(_param_of_run, _OF_RUN),
+        ]
+
+
+def _param_of_run(name: str) -> click.Parameter:
+    """Copy a parameter of `polity run`. Its help loses a condition such as "With a slot: "."""
+    param = copy(next(param for param in run.params if param.name == name))
+    if isinstance(param, click.Option):
+        param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda found: found[1].upper(), param.help or "")
+    return param
+
+
+def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
+    """Make a job of the parameters of a `JobCommand`. Raises BadInput."""
+    role = composed(check_unreserved(given["role"]))
+    folder = _folder_of(given["chdir"])
+    for assignment in given["env"]:
+        check_assignment(assignment)
+    return Definition(
+        role,
+        _argv_of(given, folder),
+        _schedule_of(given["at"], given["time_zone"]),
+        _run_options_in(given) | lasting_location(location),
+        given["user"],
+        given["private_output"],
+        env=given["env"],
+        chdir=folder,
+        with_service=_service_of(given["with_service"], role),
+        has_cron_environment=bool(given["cron_environment"]),
+        has_cron_umask=bool(given["cron_umask"]),
+    )
+
+
+def _schedule_of(line: str, zone: str | None) -> Schedule:
+    zone = zone or zone_name()
+    return Schedule(" ".join(line.split()), "UTC" if zone == "Etc/UTC" else zone)
+
+
+def _run_options_in(given: Mapping[str, Any]) -> dict[str, str]:
+    """Return the options of `polity run` that the user has typed. The others follow later defaults."""
+    source_of = click.get_current_context().get_parameter_source
+    options = {}
+    for name in _OF_RUN:
+        if source_of(name) is not ParameterSource.DEFAULT:
+            value = given[name]
+            options[name] = f"{value:.10g}" if isinstance(value, float) else str(value)
+    return options
+
+
+def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
+    """Return the job's command. A relative path counts from `folder`, or else from the current folder."""
+    argv = given["argv"]
+    script = given["shell"]
+    if script is not None and argv:
+        raise BadInput(
+            f"--shell and the command {shell_line(argv)} exclude each other",
+            hint="put the whole command in single quotes after --shell",
+        )
+    if script is not None and script.strip():
+        argv = shell_command(script, given["env"])
+    if not argv:
+        raise BadInput("the job has no command", hint="give it after --, or in single quotes after --shell")
+    program, *arguments = argv
+    is_assignment = re.match(r"\w+=", program)  # as in a crontab; the check of the program explains that
+    if "/" in program and not is_assignment:
+        program = os.path.abspath(os.path.join(folder, program))
+    return program, *arguments
+
+
+def _folder_of(chdir: str | None) -> str:
+    if chdir is None:
+        return ""
+    if not chdir or chdir.startswith("~"):
+        raise BadInput(f"--chdir {chdir!r} is not a folder", hint="give its whole path, such as /srv/app")
+    return os.path.abspath(chdir)
+
+
+def _service_of(with_service: str | None, role: str) -> str:
+    if with_service is None:
+        return ""
+    service = composed(check_unreserved(check_role(with_service)))
+    if service == role:
+        raise BadInput(
+            f"the job {role} cannot run with itself",
+            hint="give --with the role of a service, and the job a name of its own",
+        )
+    return service
+
+
+def run_of(definition: Definition, given: Mapping[str, Any]) -> Job:
+    """Return the run for the job's latest slot. Raises BadInput."""
+    schedule = definition.schedule
+    now = datetime.now(UTC)
+    try:
+        slot = slot_of(schedule.line, now.astimezone(schedule.tzinfo))
+    except BadInput as error:
+        raise BadInput(str(error), hint=error.hint.replace("--slot", "--at")) from None
+    check_seats(definition.role, 1, slot)
+    bounds = Bounds(given["check"], given["grace"], given["kill_grace"])
+    if given["lease"]:
+        bounds = bounds_of(given["lease"])
+    job = Job(
+        definition.role,
+        definition.argv,
+        bounds,
+        slot,
+        line=schedule.line,
+        reason=given["reason"],
+        connection_options=Location(**definition.location).words(),
+        wait=True,
+        # The timer cannot start the run for the next slot while this run waits.
+        wait_for_s=(schedule.next(now) - now).total_seconds(),
+        takes_over=True,
+        stop_signal=given["stop_signal"],
+        max_runtime_s=given["max_runtime"] or inf,
+        linger_s=given["linger"],
+    )
+    return with_attempts(job, given["retries"], given["retry_delay"], False, given["start_within"])

@@ -1,0 +1,38 @@
+"""`polity job remove`: deletes a job's units, and retires its role if no other node has the job."""
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.retirement import retire
+from polity_cli.cli.services.add import preview
+from polity_cli.errors import ElectionAborted
+from polity_cli.jobs import install
+from polity_cli.jobs.unit_files import JobUnits, path_of
+
+
+def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
+    units = JobUnits.of(role)
+    changes = install.plan_removal(units)
+    data = {"role": role, "files": changes.paths, "retired": False}
+    if not changes.paths and units.removed_definition() is None:
+        return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
+    if dry_run:
+        return preview(data, changes, [f"would stop a run on this node, and delete {units.output_folder}"])
+
+    sentences = [f"{role} is removed from this node."]
+    with install.changing(units):
+        definition = units.definition() or units.removed_definition()
+        install.remove(units, install.plan_removal(units))
+        if definition is not None:
+            is_retired, sentence = retire(invocation, definition.role, definition.options)
+            if invocation.interruption.signal:
+                raise ElectionAborted(
+                    f"interrupted; {role} is removed from this node, but its role may not be retired",
+                    may_take_effect=True,
+                    hint="run the same command again",
+                )
+            data["retired"] = is_retired
+            sentences.append(sentence)
+        install.end_removal(units)
+    if units.has_drop_ins():
+        sentences.append(f"Your drop-ins stay in {path_of(units.service)}.d.")
+    return Answer({"outcome": "removed", **data}, " ".join(sentences))

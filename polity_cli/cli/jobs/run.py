@@ -1,0 +1,68 @@
+"""`polity job run`: starts a job's unit, and passes on its output, its result, and Ctrl-C."""
+
+import os
+import signal
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.interruption import stop_timer
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import BadInput, PolityError
+from polity_cli.jobs import install, manual
+from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.command_runs import RunOutcome
+from polity_cli.run.slots.attempts import split_attempt
+
+_STDOUT, _STDERR = 1, 2
+
+
+def carry_out(invocation: Invocation, role: str) -> int:
+    """Run the job, and return its exit code. Raises PolityError."""
+    if JobUnits.of(role).definition() is None:
+        raise BadInput(
+            f"the job {role} was not added on this node",
+            hint="`polity job list` shows the jobs and their nodes. For a line in a crontab, type that "
+            "line with --rerun",
+        )
+    install.check_root()
+    interruption = invocation.interruption
+    interruption.listen(lambda: None)
+    interruption.defer_signals()
+    show = partial(_write, _STDERR if invocation.options.as_json else _STDOUT)
+    report = manual.start(role, show, interruption)
+    if report is not None:
+        return _print_result(invocation, role, report)
+
+    stop_timer()  # the command may take its time to end
+    if interruption.signal != signal.SIGHUP:  # the job outlives a lost terminal
+        manual.stop_unit(role)
+    hint = f"`polity job logs {shell_word(role)}` shows how far the job has come"
+    raise _error("interrupted", 128 + interruption.signal, hint)
+
+
+def _print_result(invocation: Invocation, role: str, report: Mapping[str, Any]) -> int:
+    code = report["exit_code"]
+    data = {key: report[key] for key in ("outcome", "role", "attempt", "exit_code")}
+    data["slot"] = split_attempt(report["slot"])[0] if report["slot"] else None
+    text = report["reason"] or f"{role} ended with {code}"
+    if code == 0:
+        return invocation.report(Answer(data, note=f"polity: {text}"))
+    has_unit_said_why = report["outcome"] == RunOutcome.NOT_STARTED
+    return invocation.report(Answer(data, error=_error(text, code)), is_error_shown=has_unit_said_why)
+
+
+def _error(text: str, code: int, hint: str = "") -> PolityError:
+    error = PolityError(text, hint=hint)
+    error.exit_code = code
+    return error
+
+
+def _write(fd: int, data: bytes) -> None:
+    with suppress(OSError):  # the job goes on without a reader
+        while data:
+            written = os.write(fd, data)
+            data = data[written:]

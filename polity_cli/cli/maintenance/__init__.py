@@ -1,0 +1,1 @@
+"""The commands that move work, or hold it back, for planned changes."""

@@ -1,0 +1,77 @@
+"""`polity pin ROLE...`."""
+
+from collections.abc import Mapping
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, reason_option, with_options
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.errors import BadInput
+from polity_cli.maintenance.pin import Pinning
+
+TIMEOUT_S = 60.0
+"""A holder hears of a pin at once, or else with its next renewal."""
+
+
+@click.command(
+    cls=Command,
+    short_help="Keep services on their nodes, even without a quorum.",
+    exits=(2, 3, 4, 5, 6, 7, 8, 130),
+    meanings={
+        3: "no: a service cannot be pinned, its holder has not confirmed the pin, or a mount has failed",
+        4: "no node has ever held ROLE",
+        6: "unknown: the quorum was lost meanwhile",
+    },
+    example="polity pin --all --reason 'the switch is being replaced'",
+)
+@click.argument("roles", nargs=-1, metavar="[ROLE]...")
+@click.option(
+    "--all", "is_all", is_flag=True, help="Pin each service of `polity service add` that runs or moves."
+)
+@click.option(
+    "--on",
+    metavar="NODE",
+    help="The node for a service that fails or is paused. Default: this one, if it can.",
+)
+@reason_option
+@with_options(timeout=TIMEOUT_S)
+def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, options: Options) -> int:
+    """Keep each ROLE of `polity service add` on its node until `polity unpin`.
+
+    You may then stop and start its members. A crash or a failed check moves nothing, the service keeps
+    running without a quorum, no other node starts it, and its fence resets nothing. Exits with 0 only once
+    all of that holds.
+
+    If ROLE fails again and again, or is paused, one node gets the role and the mounts, and starts no service
+    that comes after them. So you can repair the data there.
+
+    If the node dies, no other node takes over: the role is blocked until you run `polity service unblock`.
+    After a boot the pin is still there, and the services wait for you to start them, or for `polity unpin`.
+    """
+    check_choice(roles, is_all=is_all)
+    if is_all and on is not None:
+        raise BadInput("--all pins each service where it runs", hint="with --on, name the role")
+    work = Pinning(roles, reason, None if on is None else check_name(on, "node name", MAX_NODE_BYTES))
+    with open_invocation("pin", options) as invocation:
+        work.run(invocation.patience())
+        for warning in work.warnings:
+            terminal.say(f"warning: {warning}")
+        lines = [
+            f"{seat} is pinned to {node}"
+            + (", and its service is not started" if seat in work.disk_pins else "")
+            for seat, node in work.nodes.items()
+        ]
+        data = {"outcome": "pinned", "pins": pins_data(work.nodes), "seconds": invocation.seconds()}
+        return invocation.report(Answer(data, "\n".join(lines) or "no service runs, so nothing is pinned"))
+
+
+def check_choice(roles: tuple[str, ...], *, is_all: bool) -> None:
+    if bool(roles) == is_all:
+        raise BadInput("give either roles or --all", hint="`polity service list` shows the roles")
+
+
+def pins_data(nodes: Mapping[str, str]) -> list[dict[str, str]]:
+    return [{"role": seat, "node": node} for seat, node in nodes.items()]

@@ -1,0 +1,32 @@
+"""`polity upgrade`."""
+
+import click
+
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options
+from polity_cli.cli.services.reload import answer_of
+from polity_cli.system import systemd
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import reloading
+
+
+@click.command(
+    cls=Command,
+    short_help="Put the installed version to work, and stop no service.",
+    exits=(2, 3, 8, 130),
+    meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
+    example="polity upgrade",
+)
+def upgrade() -> int:
+    """Run this after `pip install --upgrade`, on one node at a time. Debian's package does it for you.
+
+    It replaces the supervisors as `polity service reload` does, and then restarts the agent.
+    """
+    with open_invocation("upgrade", Options()) as invocation:
+        invocation.interruption.end_at_once()
+        inspection.check_systemd(as_root=True)
+        # In this order, the longer leases of the replacements also cover the agent's restart.
+        done = list(reloading.reload_all())
+        if systemd.find_unit("polity.service") is not None:
+            systemd.systemctl("try-restart", "polity.service")
+        return invocation.report(answer_of(done))

@@ -1,0 +1,206 @@
+"""`polity voters add`, `remove`, `replace`, `rule` and `sync`: change the electorate."""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.electorate_text import counted, size_of
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import Command, Options, Percent, with_options
+from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.enrolment import Wish
+from polity_cli.membership import voters
+from polity_cli.membership.reconcile import nodes_that_left
+from polity_cli.membership.voters import Plan, VoterList
+from polity_cli.serf.member_status import MemberStatus
+
+F = TypeVar("F", bound=Callable[..., object])
+
+_EXITS = (2, 5, 6, 7, 8, 130)
+
+
+def _with_change_options(function: F) -> F:
+    """Add the options that all changes have in common."""
+    for option in (
+        click.option(
+            "--even-if-it-blocks",
+            is_flag=True,
+            help="Make the change even if too few of the new voters answer: NOTHING can be decided until "
+            "more do.",
+        ),
+        click.option("-n", "--dry-run", is_flag=True, help="Only show the effect of the change."),
+    ):
+        function = option(function)
+    return function
+
+
+@click.command(cls=Command, exits=_EXITS, example="polity voters add n4 n5")
+@click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
+@_with_change_options
+@with_options(timeout=60.0)
+def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
+    """Make nodes voters.
+
+    Each node must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces its
+    old voter.
+    """
+    with open_invocation("voters add", options) as invocation:
+        status = _ask_voters(invocation, awaited=nodes)
+        wish = voters.wish_to_add(invocation.session, nodes, status)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+
+
+@click.command(cls=Command, exits=_EXITS, example="polity voters remove n5")
+@click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
+@_with_change_options
+@with_options(timeout=60.0)
+def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
+    """Remove nodes from the list of voters. They no longer vote, but keep their roles.
+
+    Remove the voters' tag from these nodes first, or agents and hooks will add them again.
+    """
+    with open_invocation("voters remove", options) as invocation:
+        status = _ask_voters(invocation)
+        members = [member.name for member in invocation.session.members()]
+        wish = voters.wish_to_remove(nodes, status, members)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+
+
+@click.command(cls=Command, exits=_EXITS, example="polity voters replace n3 n6")
+@click.argument("node", metavar="NODE")
+@click.argument("by", metavar="[BY]", required=False)
+@_with_change_options
+@with_options(timeout=60.0)
+def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
+    """Replace the voter of NODE with the voter of BY, in one change.
+
+    Without BY, the new voter of NODE replaces its old voter: use this if NODE has lost its ledger.
+    """
+    new = by or node
+    with open_invocation("voters replace", options) as invocation:
+        status = _ask_voters(invocation, awaited=(new,))
+        wish = voters.wish_to_replace(invocation.session, node, new, status)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+
+
+@click.command(cls=Command, exits=_EXITS, example="polity voters rule --min-votes 2")
+@click.option(
+    "--percent",
+    type=Percent(50, 100),
+    metavar="P",
+    help="A quorum is more than P percent of the voters.",
+)
+@click.option("--min-votes", type=click.IntRange(1, 255), metavar="N", help="Minimum votes in a quorum.")
+@_with_change_options
+@with_options(timeout=60.0)
+def rule(
+    percent: float | None, min_votes: int | None, dry_run: bool, even_if_it_blocks: bool, options: Options
+) -> int:
+    """Change how many votes are a quorum. A setting that you leave out keeps its current value."""
+    if percent is None and min_votes is None:
+        raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
+    with open_invocation("voters rule", options) as invocation:
+        status = _ask_voters(invocation)
+        wish = Wish(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+
+
+@click.command(cls=Command, exits=_EXITS, example="polity voters sync --dry-run")
+@_with_change_options
+@with_options(timeout=60.0)
+def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
+    """Make the list of voters match the cluster, and finish an interrupted change.
+
+    Adds all members with the voters' tag that answer, and removes nodes that left Serf. Failed nodes stay
+    voters, because they may come back; `polity voters remove` removes them.
+    """
+    with open_invocation("voters sync", options) as invocation:
+        status = _ask_voters(invocation)
+        names = [voter.node for voter in status.electorate.voters]
+        gone = nodes_that_left(invocation.session, names, invocation.settings.state_dir)
+        wish = voters.wish_to_sync(invocation.session, status, gone=gone)
+        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+
+
+def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterList:
+    """Connect, and find out which voters answer. Waits for answers from the `awaited` nodes."""
+    session = invocation.connect()
+    session.suppress_hook_checks()
+    return invocation.with_retries(
+        lambda: voters.voter_list(session, deadline=invocation.deadline, awaited=awaited)
+    )
+
+
+def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool, may_block: bool) -> Answer:
+    """Change the electorate, or with `dry_run` only describe the change."""
+    plan = voters.plan(wish, status)
+    if dry_run:
+        return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
+    session = invocation.session
+    retry = invocation.options.wait
+    changed = invocation.with_retries(
+        lambda: voters.carry_out(
+            session, wish, status, deadline=invocation.deadline, retry=retry, may_block=may_block
+        )
+    )
+    electorate = changed.electorate
+    carried = changed.carried
+    outcome = "unchanged" if electorate == status.electorate else "changed"
+    removed = set(plan.strikes) - {voter.node for voter in electorate.voters}
+    still_tagged = [
+        node.name
+        for node in session.members()
+        if node.votes and node.status == MemberStatus.ALIVE and node.name in removed
+    ]
+    note = ""
+    if still_tagged:
+        note = f"{', '.join(still_tagged)}: remove the voters' tag there, or the node is added again."
+    data = _data(outcome, plan, electorate, carried, invocation.seconds())
+    return Answer(data, _describe_change(electorate, plan, outcome, carried), note=note)
+
+
+def _data(
+    outcome: str, plan: Plan, electorate: Electorate, carried: tuple[str, ...], seconds: float
+) -> dict[str, object]:
+    def size(roll: Roll, answering: int) -> dict[str, int]:
+        return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answering}
+
+    return {
+        "outcome": outcome,
+        "polity": electorate.polity.hex(),
+        "epoch": electorate.epoch,
+        "before": size(plan.electorate.current, plan.answer_before),
+        "after": size(plan.target, plan.answer_after),
+        "enrols": list(plan.enrols),
+        "strikes": list(plan.strikes),
+        "carried": list(carried),
+        "rule": str(plan.target.rule),
+        "seconds": seconds,
+    }
+
+
+def _describe_plan(plan: Plan) -> str:
+    lines = [
+        f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
+        f"then: {size_of(plan.target, plan.answer_after)}",
+        f"adds {', '.join(plan.enrols) or 'no node'}, removes {', '.join(plan.strikes) or 'no node'}",
+    ]
+    if plan.is_empty:
+        lines.append("nothing to do")
+    elif plan.lacks:
+        lines.append(
+            f"this change is refused: NOTHING could be decided after it until {plan.lacks} more voters answer"
+        )
+    return "\n".join(lines)
+
+
+def _describe_change(electorate: Electorate, plan: Plan, outcome: str, carried: tuple[str, ...]) -> str:
+    names = ", ".join(e.node for e in electorate.voters)
+    done = "nothing to do"
+    if outcome == "changed":
+        done = f"changed, {counted(len(carried), 'role')} carried over"
+    # Another node may have changed the electorate at the same time.
+    answering = plan.answer_after if electorate.current == plan.target else None
+    return f"{done}: electorate {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"

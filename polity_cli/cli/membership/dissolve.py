@@ -1,0 +1,107 @@
+"""`polity dissolve`."""
+
+from contextlib import closing
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.cli.common.results import sentence
+from polity_cli.cli.common.terminal import printable
+from polity_cli.client.local import open_ledger
+from polity_cli.consensus.work_locks import LOST_LOCKS
+from polity_cli.errors import BadInput
+from polity_cli.membership import dissolve as dissolution
+from polity_cli.membership.dissolve import Inventory, rows
+
+
+@click.command(
+    cls=Command,
+    short_help="Give up one of two clusters that were joined by mistake.",
+    exits=(2, 6, 7, 8, 130),
+    example="polity dissolve --yes",
+)
+@click.option("--yes", is_flag=True, help="Leave the polity. Without this, only show what would be lost.")
+@with_options
+def dissolve(yes: bool, options: Options) -> int:
+    """Take this node out of its polity for good, because two polities have met in one cluster.
+
+    First shows the roles of the polity. With --yes, the command writes the roles to a file, keeps
+    the old ledger beside that file, and gives this node a new voter that belongs to no polity. No restart is
+    needed. Do this on each node of the polity that you are giving up, then run `polity voters sync` on a node
+    of the other polity.
+    """
+    with open_invocation("dissolve", options) as invocation:
+        session = invocation.connect()
+        session.suppress_hook_checks()
+        inventory = dissolution.take_inventory(session, deadline=invocation.deadline)
+        kept = error = None
+        if inventory is None:
+            outcome = "nothing_to_do"
+            text = f"{session.node} belongs to no polity"
+            hint = (
+                "When no node of its old polity is left, run `polity voters sync` on a node of the other one."
+            )
+        elif not yes:
+            outcome = "planned"
+            text = _describe(inventory)
+            hint = f"{_consequences(inventory)}. {LOST_LOCKS}"
+            error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
+        else:
+            with closing(
+                open_ledger(invocation.settings.state_dir, session.namespace, session.node)
+            ) as ledger:
+                kept = dissolution.leave(ledger, session.node, inventory)
+            outcome = "dissolved"
+            hint = _next_steps(session.node, inventory)
+            text = (
+                f"{_describe(inventory)}\n{session.node} has left polity {inventory.polity.hex()}\n"
+                f"its ledger is kept in {kept.ledger}\nits roles are listed in {kept.roles}"
+            )
+        data = {
+            "outcome": outcome,
+            "node": session.node,
+            "polity": None if inventory is None else inventory.polity.hex(),
+            "roles": [] if inventory is None else rows(inventory),
+            "ledger": None if kept is None else kept.ledger,
+            "list": None if kept is None else kept.roles,
+            "same": [] if inventory is None else list(inventory.same),
+            "others": [] if inventory is None else list(inventory.others),
+            "hint": hint,
+            "seconds": invocation.seconds(),
+        }
+        return invocation.report(Answer(data, text, error, note="" if error else hint))
+
+
+def _describe(inventory: Inventory) -> str:
+    nodes = ", ".join(inventory.same) or "no node"
+    lines = [f"polity {inventory.polity.hex()}, electorate {inventory.epoch}, answered by {nodes}"]
+    if inventory.others:
+        lines.append(f"in another polity: {', '.join(inventory.others)}")
+    lines = [printable(line) for line in lines]
+    for role, tenure, source in inventory.roles:
+        lines.append(f"  {sentence(role, tenure)}{'' if source == 'quorum' else ', according to its ledger'}")
+    return "\n".join(lines if inventory.roles else [*lines, "  no roles"])
+
+
+def _consequences(inventory: Inventory) -> str:
+    if not inventory.others:
+        return (
+            "no node of another polity answers here: if there is no other, --yes gives up the only polity, "
+            "with all its roles"
+        )
+    return (
+        "with --yes this node leaves its polity, whose roles end when its last node has left (of "
+        f"{', '.join(inventory.same)}). The polity of {', '.join(inventory.others)} keeps its roles"
+    )
+
+
+def _next_steps(node: str, inventory: Inventory) -> str:
+    rest = [name for name in inventory.same if name != node]
+    first = f"Now run `polity dissolve --yes` on {', '.join(rest)}, then" if rest else "Now run"
+    other = inventory.others[0] if inventory.others else "a node of the other polity"
+    return (
+        f"{first} `polity voters sync` on {other}. The other polity counts its own terms, which may be "
+        "lower: reset each resource that has seen a term of this list as a fencing token."
+    )

@@ -1,0 +1,106 @@
+"""`polity found`."""
+
+import click
+from click.core import ParameterSource
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.electorate_text import founded
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, Percent, with_options
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
+from polity_cli.consensus.work_locks import LOST_LOCKS
+from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.membership import founding
+from polity_cli.membership.fault_tolerance import advice
+from polity_cli.units.tie import Tie
+
+
+@click.command(
+    cls=Command,
+    short_help="Choose the first voters, after a set-up by hand.",
+    exits=(2, 5, 6, 7, 8, 130),
+    example="polity found --expect 5",
+)
+@click.option(
+    "--expect",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Refuse to found with fewer voters [default: --min-votes, but at least 3].",
+)
+@click.option(
+    "--percent",
+    type=Percent(0, 100),
+    default=50.0,
+    show_default=True,
+    metavar="P",
+    help="A quorum is more than P percent of the voters; P is at least 50.",
+)
+@click.option(
+    "--min-votes",
+    type=click.IntRange(1, 255),
+    default=3,
+    show_default=True,
+    metavar="N",
+    help="Minimum votes in a quorum.",
+)
+@with_options
+@click.pass_context
+def found(
+    context: click.Context, expect: int | None, percent: float, min_votes: int, options: Options
+) -> int:
+    """Found the polity: decide which nodes vote, and how many votes are a quorum.
+
+    After `polity init` this happens by itself. Every member with the voters' tag becomes a voter, and all of
+    them must answer. If the polity already exists, the command changes nothing, and exits with 8 if that
+    polity does not match the given options.
+
+    With 3 voters, the default rule needs all three votes, so none may fail; `--min-votes 2` lets one fail. A
+    polity of one node needs `--expect 1 --min-votes 1`.
+    """
+    if percent < 50:
+        raise BadInput(
+            f"a quorum of more than {percent:g} percent is unsafe: two such quorums need not have a voter in "
+            "common, and could elect two nodes",
+            hint="--percent takes 50 (more than half of the voters) to 100 (all of them)",
+        )
+    rule = QuorumPercentage(percent / 100, min_votes)
+    sources = {context.get_parameter_source(name) for name in ("percent", "min_votes")}
+    given_rule = None if sources == {ParameterSource.DEFAULT} else rule
+    with open_invocation("found", options) as invocation:
+        session = invocation.connect()
+        session.suppress_hook_checks()
+        electorate, is_new = invocation.with_retries(
+            lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
+        )
+        if not is_new:
+            _check_match(electorate, expect, given_rule)
+        roll = electorate.current
+        data = {
+            "outcome": "founded" if is_new else "already_founded",
+            "polity": electorate.polity.hex(),
+            "epoch": electorate.epoch,
+            "quorum": roll.q,
+            "population": roll.n,
+            "may_fail": roll.n - roll.q,
+            "rule": str(roll.rule),
+            "voters": [{"node": e.node, "voter": e.voter.hex()} for e in electorate.voters],
+            "hint": advice(electorate),
+            "seconds": invocation.seconds(),
+        }
+        if is_new and Tie.all():
+            terminal.say(f"warning: {LOST_LOCKS}")
+        return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
+
+
+def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | None) -> None:
+    """Raise FoundingRefused if the existing polity does not match the given options."""
+    roll = electorate.current
+    hint = "see `polity voters`; to change the polity, use `polity voters add` and `polity voters rule`"
+    if expect is not None and roll.n < expect:
+        raise FoundingRefused(f"the polity was founded before, with {roll.n} voters, not {expect}", hint=hint)
+    if rule is not None and rule != roll.rule:
+        raise FoundingRefused(
+            f"the polity was founded before, with another quorum rule ({roll.rule})", hint=hint
+        )

@@ -1,0 +1,54 @@
+"""`polity voters tend`, a hidden command: changes the electorate to match the cluster, once."""
+
+from functools import partial
+from time import monotonic, sleep
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.interruption import Interruption
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.cli.common.terminal import log_to_terminal
+from polity_cli.client.gate import Caller, admitted
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.errors import NotFounded
+from polity_cli.membership.reconcile import reconcile_until_settled
+from polity_cli.run.left_over import give_back
+
+_TICK_S = 0.5
+"""How often to check for a signal. When systemd stops Serf, it waits for this process too."""
+
+
+@click.command("tend", cls=Command, exits=(2, 5, 6, 7, 8, 130), example="polity voters tend", hidden=True)
+@with_options(timeout=60.0)
+def reconcile(options: Options) -> int:
+    """Change the electorate to match the cluster, once, as `polity agent` does regularly.
+
+    The hook starts this command when other commands query its voter. The command also gives back the roles of
+    runs that were killed on this node.
+    """
+    with open_invocation("voters tend", options) as invocation:
+        log_to_terminal(prefix="")
+        session = invocation.connect()
+        settings = invocation.settings
+        session.suppress_hook_checks()
+        give_back(session, settings)
+        wait = partial(_sleep, invocation.interruption)
+        try:
+            # One query starts this command on all nodes, whose questions then wait in line at the hooks.
+            with admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True):
+                is_changed = reconcile_until_settled(
+                    session, settings.reconcile, state_dir=settings.state_dir, wait=wait
+                )
+        except NotFounded:  # commands such as `polity doctor` query the hook even before the founding
+            is_changed = False
+        return invocation.report(Answer({"outcome": "changed" if is_changed else "unchanged"}))
+
+
+def _sleep(interruption: Interruption, seconds: float) -> bool:
+    """Sleep for `seconds` or until a signal arrives, and return whether a signal has arrived."""
+    end_s = monotonic() + seconds
+    while not interruption.signal and (left_s := end_s - monotonic()) > 0:
+        sleep(min(left_s, _TICK_S))
+    return interruption.signal != 0

@@ -1,0 +1,158 @@
+"""`polity voters rescue`."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.electorate_text import counted
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
+from polity_cli.cli.common.terminal import printable
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.rescue import TERM_JUMP
+from polity_cli.consensus.work_locks import LOST_LOCKS
+from polity_cli.errors import BadInput
+from polity_cli.membership import rescue as rescuing
+from polity_cli.membership.rescue import Memory, Remembered, Rescued
+
+_FLAG = "--i-know-that-decisions-may-be-lost"
+
+
+@click.command(cls=Command, exits=(2, 8), example="polity voters rescue --show")
+@click.option(
+    "--show", is_flag=True, help="Only show the content of this ledger, to compare it with other ledgers."
+)
+@click.option(
+    _FLAG, "confirmed", is_flag=True, help="Confirm the rescue. Nothing changes without this option."
+)
+@click.option(
+    "--also", multiple=True, metavar="ROLE", help="A role that was used but is missing in this ledger."
+)
+@click.option(
+    "--jump",
+    type=click.IntRange(2, 10**12),
+    default=TERM_JUMP,
+    show_default=True,
+    metavar="N",
+    help="By how much to raise terms: more than the number of terms that this ledger may have missed.",
+)
+@click.option("--node", metavar="NAME", help="The node whose ledger to use, if the directory has several.")
+@json_option
+@with_location(needs_agent=False)
+def rescue(
+    show: bool,
+    confirmed: bool,
+    also: tuple[str, ...],
+    jump: int,
+    node: str | None,
+    as_json: bool,
+    location: Location,
+) -> int:
+    """Make this node the only voter, after a majority of the voters is lost FOR EVER.
+
+    This is the last resort: decisions that only the lost voters knew are lost. The command uses this node's
+    ledger alone and contacts no other node. The node becomes the only voter of a new polity and keeps
+    all roles that it knows, each in a much higher term. The old ledger and a record of the rescue are kept.
+
+    Never do this if the lost voters may come back. They would continue as the old polity, and a role could
+    have a holder in each polity. Commands that meet voters of both polities stop with exit code 8.
+
+    Rescue the survivor with the newest ledger: run this with --show on each survivor, and compare electorate,
+    roles and terms. Afterwards, move the ledgers of all other nodes away; `polity voters add` then adds the
+    nodes.
+    """
+    with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
+        if show and confirmed:
+            raise BadInput(f"--show and {_FLAG} exclude each other", hint="use --show first")
+        settings = location.settings()
+        name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
+        if show:
+            return invocation.report(_show(rescuing.show(path, name)))
+        if not confirmed:
+            memory = rescuing.show(path, name)
+            lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
+            raise BadInput(
+                f"nothing was done: a rescue loses all decisions that {lost} made without {name}, and if "
+                "these nodes ever come back, there are two polities, each with its own holders. "
+                + LOST_LOCKS,
+                hint=f"if `polity voters` finds no quorum and these nodes are lost for ever, add {_FLAG}. "
+                "First compare the survivors with --show, and rescue the one that knows most",
+            )
+        return invocation.report(_rescued(rescuing.carry_out(path, name, also=also, jump=jump)))
+
+
+def _data(memory: Memory) -> dict[str, object]:
+    roll = memory.electorate.current
+    return {
+        "outcome": "shown",
+        "node": memory.node,
+        "voter": memory.me.voter.hex(),
+        "polity": memory.me.polity.hex(),
+        "epoch": memory.me.epoch,
+        "quorum": roll.q,
+        "population": roll.n,
+        "voters": [{"node": e.node, "voter": e.voter.hex()} for e in memory.electorate.voters],
+        "roles": [row._asdict() | {"old_term": None} for row in memory.roles],
+        "ledger": memory.path,
+        "old_polity": None,
+        "kept": None,
+        "record": None,
+    }
+
+
+def _show(memory: Memory) -> Answer:
+    me = memory.me
+    electorate = memory.electorate
+    head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"
+    if electorate.node_of(me.voter) != memory.node:
+        head += f"; {memory.node} is NOT one of them"
+    rows = _table(
+        [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in memory.roles]
+    )
+    note = (
+        "Higher numbers are newer, for the electorate, for terms, and for ballot rounds (which are times in "
+        "milliseconds). A `confirmed` tenure was decided; an `accepted` tenure may have been decided. For a "
+        "`promised` role only the name is known."
+    )
+    return Answer(_data(memory), "\n".join([head, *rows]), note=note)
+
+
+def _rescued(done: Rescued) -> Answer:
+    before = done.before
+    after = done.after
+    data = _data(after) | {
+        "outcome": "rescued",
+        "roles": [row._asdict() | {"old_term": term} for row, term in done.changes()],
+        "old_polity": before.me.polity.hex(),
+        "kept": done.kept,
+        "record": done.record,
+    }
+    lines = [
+        f"rescued: {after.node}, voter {after.me.voter.hex()}, alone is {_describe(after.electorate)}",
+        *_table([(row, f"(before: term {term}, {row.known})") for row, term in done.changes()]),
+        f"old ledger: {done.kept}",
+        f"record:     {done.record}",
+    ]
+    note = (
+        "Now run `polity dissolve --yes` on every other node that has a ledger of the old polity "
+        f"{before.me.polity.hex()}; then `polity voters add` adds the node. Check `polity roles`: "
+        "decisions made without this node are missing there. " + LOST_LOCKS
+    )
+    return Answer(data, "\n".join(lines), note=note)
+
+
+def _table(rows: list[tuple[Remembered, str]]) -> list[str]:
+    """Return a line for each role, which ends with the details that `rows` gives for the role."""
+    width = max((len(printable(row.role)) for row, _ in rows), default=0)
+    return [
+        f"  {printable(row.role):{width}}  term {row.term} {printable(row.holder or 'vacant')}  {details}"
+        for row, details in rows
+    ] or ["  no roles"]
+
+
+def _describe(electorate: Electorate) -> str:
+    roll = electorate.current
+    names = ", ".join(e.node for e in electorate.voters)
+    return (
+        f"electorate {electorate.epoch} of polity {electorate.polity.hex()}, {counted(roll.n, 'voter')} "
+        f"({names}), quorum {roll.q}"
+    )

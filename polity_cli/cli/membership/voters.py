@@ -1,0 +1,138 @@
+"""`polity voters`: shows the electorate. The subcommands are in the modules beside this one."""
+
+from contextlib import suppress
+from functools import partial
+
+import click
+from click.core import ParameterSource
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.electorate_text import counted, size_of
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import CommandGroup, Options, with_options
+from polity_cli.cli.common.repeat import print_changes
+from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.membership import change as voters_change
+from polity_cli.cli.membership.reconcile import reconcile
+from polity_cli.cli.membership.rescue import rescue
+from polity_cli.client.drains import list_drained
+from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.errors import NoQuorum, Unfit
+from polity_cli.membership.advice import summary
+from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Show the voters, which of them answer, and how many may fail.",
+    exits=(2, 5, 7, 8, 130),
+    example="polity voters",
+    invoke_without_command=True,
+)
+@click.option("--watch", is_flag=True, help="Print the table again after each change, until interrupted.")
+@with_options
+@click.pass_context
+def voters(context: click.Context, watch: bool, options: Options) -> int:
+    """Show the voters, which of them answer, the quorum, and how many voters may still fail.
+
+    Each line shows a node, its status in Serf, and whether its voter answers. Nodes with the voters' tag that
+    are not enrolled are listed too; their votes do not count. While the electorate changes, the table shows
+    which voters join and leave, and each decision needs a quorum of the old and of the new voters.
+
+    Exits with 0 even if there is no quorum (`has_quorum` in JSON), and with 5 if no voter answers.
+    """
+    if context.invoked_subcommand is not None:
+        if any(
+            context.get_parameter_source(name) not in (ParameterSource.DEFAULT, None)
+            for name in context.params
+        ):
+            raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
+        return 0  # click runs the subcommand next, and returns its exit code
+    with open_invocation("voters", options) as invocation:
+        invocation.connect(warn_of_rollbacks=False)  # the table shows them
+        poll = partial(_ask_voters, invocation)
+        return print_changes(invocation, poll) if watch else invocation.report(poll())
+
+
+for command in (
+    voters_change.add,
+    voters_change.remove,
+    voters_change.replace,
+    voters_change.rule,
+    voters_change.sync,
+    reconcile,
+    rescue,
+):
+    voters.add_command(command)
+
+
+def _ask_voters(invocation: Invocation) -> Answer:
+    invocation.restart_clock()  # with --watch, each poll has the full time limit
+    status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
+    data = summary(status)
+    # Monitors poll this command, and with hooks each further query starts a process on every node.
+    drained = _drained(invocation.session) if status.spare >= 0 and invocation.session.has_agent else None
+    lines = [
+        f"{printable(node)} is drained{why and f': {printable(why)}'}"
+        for node, why in (drained or {}).items()
+    ]
+    return Answer(
+        {**data, "drained": None if drained is None else [*drained], "seconds": invocation.seconds()},
+        "\n".join([voter_table(status), *lines]),
+        note=str(data["hint"]),
+    )
+
+
+def _drained(session: Session) -> dict[str, str] | None:
+    """The drained nodes with their reasons. The table of voters is the answer, so this gets little time."""
+    deadline = Deadline(ANSWER_S)
+    with suppress(NoQuorum, Unfit):
+        logs = {
+            node: session.tenures(mark_of(node), current=tenure, limit=1, deadline=deadline)
+            for node, tenure in list_drained(session, deadline).items()
+        }
+        return {node: log[0].reason if log else "" for node, log in logs.items()}
+    return None
+
+
+def voter_table(status: VoterList) -> str:
+    """Return a table of the voters, with the quorum above it and the number that may still fail below."""
+    electorate = status.electorate
+    head = (
+        f"{counted(electorate.current.n, 'voter')}, quorum {status.quorum} ({electorate.current.rule}), "
+        f"electorate {electorate.epoch} of polity {electorate.polity.hex()}"
+    )
+    if electorate.is_joint:
+        head += f"\nCHANGING to {size_of(electorate.goal)}; until then both electorates decide together"
+    width = max(len(printable(row.node)) for row in status.voters)
+    state_width = max(len(_state(row)) for row in status.voters)
+    rows = [
+        f"  {printable(row.node):{width}}  {row.status:8}  {_state(row):{state_width}}  "
+        f"{row.voter}{'' if row.enrolled else '  not enrolled: its votes do not count'}"
+        f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
+        for row in status.voters
+    ]
+    answering = f"{sum(row.counts for row in status.voters)} answer"
+    if status.disk_faults:
+        answering += " and can write"
+    spare = status.spare
+    if spare > 0:
+        state = f"{answering}; {spare} of them may still fail"
+    elif spare == 0:
+        state = f"{answering}; none of them may fail"
+    elif electorate.is_joint:
+        state = f"NO QUORUM: {answering}; both the old and the new electorate need a quorum"
+    else:
+        state = f"NO QUORUM: {answering}, {status.quorum} are needed"
+    return "\n".join([head, *rows, state])
+
+
+def _state(row: VoterStatus) -> str:
+    if row.set_back:
+        return "ROLLED BACK"
+    if row.disk_fault:
+        return "CANNOT WRITE"
+    return "answers" if row.answers else "silent"

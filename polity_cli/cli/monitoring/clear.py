@@ -1,0 +1,83 @@
+"""`polity clear ROLE`."""
+
+from contextlib import suppress
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.cli.common.terminal import printable
+from polity_cli.client.reports import alive_nodes, clear_role
+from polity_cli.client.session import Session
+from polity_cli.consensus.names import known_as
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import BadInput, NoQuorum, Unfit
+from polity_cli.wire.report import WorkReport
+
+
+@click.command(
+    cls=Command,
+    short_help="Count a node as fit again after a failed start of ROLE.",
+    exits=(2, 7, 8, 130),
+    meanings={8: "an agent has not answered"},
+    example="polity clear web --node db2",
+)
+@click.argument("role")
+@click.option("--node", metavar="NODE", help="Clear only this node [all living nodes].")
+@with_options
+def clear(role: str, node: str | None, options: Options) -> int:
+    """Have nodes forget a failed start of ROLE, after you have corrected its cause.
+
+    A node on which a service has failed to start counts as unfit: other standbys go first, and a drain does
+    not rely on that node. A start that succeeds there clears the failure too. For a job in a crontab, the
+    nodes forget which cron line they have seen, until the line runs again.
+
+    It also ends the error that two nodes had a disk mounted, so check the file system first.
+
+    This starts and stops nothing.
+    """
+    check_role(role)
+    with open_invocation("clear", options) as invocation:
+        session = invocation.connect()
+        nodes = sorted(alive_nodes(session))
+        if node is not None:
+            if (node := known_as(node, nodes)) not in nodes:
+                raise BadInput(
+                    f"Serf does not show {node} alive", hint=f"these nodes are alive: {', '.join(nodes)}"
+                )
+            nodes = [node]
+        with suppress(NoQuorum):
+            role = session.name_of(role, deadline=invocation.deadline)
+        if not (answers := clear_role(session, role, nodes, keeps_tie=True)):
+            raise Unfit(
+                f"no agent has answered on {', '.join(nodes)}",
+                hint="only `polity agent` remembers failed starts. If it should run there, see `polity "
+                "doctor`",
+            )
+        remembered = {name: _cleared(work) for name, work in sorted(answers.items())}
+        found = {name: what for name, what in remembered.items() if what}
+        silent = [name for name in nodes if name not in answers]
+        lines = [f"cleared on {name}: {what}" for name, what in found.items()]
+        if not found:
+            lines.append(f"{role} had nothing to clear")
+        if silent:
+            lines.append(f"no answer from {', '.join(silent)}")
+        data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
+        return invocation.report(Answer(data, "\n".join(map(printable, lines)), _unreached(session, silent)))
+
+
+def _cleared(work: WorkReport) -> str:
+    double_mount = work.mounted_beside and f"it had the disk mounted while {work.mounted_beside} had the lock"
+    return "; ".join(filter(None, (double_mount, work.failure or work.line)))
+
+
+def _unreached(session: Session, silent: list[str]) -> Unfit | None:
+    """Return the error for those of the `silent` nodes that have an agent. The others remember nothing."""
+    nodes = session.agent_nodes().intersection(silent)
+    if not nodes:
+        return None
+    return Unfit(
+        f"the agent has not answered on {', '.join(sorted(nodes))}, so a failure may remain there",
+        hint="see `polity doctor` there, and then run this command again",
+    )

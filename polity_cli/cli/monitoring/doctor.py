@@ -1,0 +1,45 @@
+"""`polity doctor`."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
+from polity_cli.cli.common.terminal import printable
+from polity_cli.doctor.checks import run_checks
+from polity_cli.doctor.finding import FAIL
+from polity_cli.errors import SerfError, Unfit
+
+
+@click.command(
+    cls=Command,
+    short_help="Check this node, and say how to repair it.",
+    exits=(2, 7, 8),
+    example="polity doctor",
+)
+@json_option
+@with_location
+def doctor(as_json: bool, location: Location) -> int:
+    """Check this node, and say what to do about each problem.
+
+    Exits with 0 if no check fails, with 7 if the Serf agent has a problem, and with 8 for any other problem.
+    """
+    with open_invocation("doctor", Options(as_json=as_json)) as invocation:
+        findings = run_checks(location.settings)
+        lines = []
+        for finding in findings:
+            lines.append(f"{finding.level:4}  {finding.check}: {printable(finding.text)}")
+            if finding.advice:
+                lines.append(f"      {printable(finding.advice)}")
+        failed = [finding.check for finding in findings if finding.level == FAIL]
+        error = None
+        if failed:
+            error_class = SerfError if "serf" in failed else Unfit
+            error = error_class(
+                f"doctor has found problems on this node: see the lines marked FAIL ({', '.join(failed)})"
+            )
+        data = {
+            "outcome": "unfit" if failed else "fit",
+            "findings": [finding._asdict() for finding in findings],
+        }
+        return invocation.report(Answer(data, "\n".join(lines), error))

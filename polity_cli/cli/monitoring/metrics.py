@@ -1,0 +1,44 @@
+"""`polity metrics`."""
+
+import click
+
+from polity_cli.cli.common.options import Command, Location, from_home, with_location
+from polity_cli.cli.common.terminal import write_answer
+from polity_cli.client.client import Client
+from polity_cli.errors import BadInput
+from polity_cli.http.metrics import Metrics
+from polity_cli.status.status import Status
+from polity_cli.system import files
+from polity_cli.wire.report import HUNG_S
+
+
+@click.command(
+    cls=Command,
+    short_help="Print the state of the cluster for Prometheus.",
+    exits=(2, 8),
+    example="polity metrics --output /var/lib/prometheus/node-exporter/polity.prom",
+)
+@click.option("--output", callback=from_home, metavar="FILE", help="Write to FILE, replacing it atomically.")
+@with_location
+def metrics(output: str | None, location: Location) -> int:
+    """Print the metrics that `polity agent` serves at /metrics, for nodes without an agent.
+
+    For the textfile collector of node_exporter, run this every minute. Exits with 0 even without a quorum;
+    `polity_has_quorum` is then 0.
+    """
+    settings = location.settings()
+    client = Client(settings)
+    is_hung = client.avoid_hung_disk(HUNG_S)
+    text = Metrics(settings, reads_disk=not is_hung).text(
+        Status(settings, is_once=True, client=client).read().data
+    )
+    if output is None:
+        return 0 if write_answer(text.decode().rstrip()) else 1
+    try:
+        files.replace(output, text, 0o644)
+    except OSError as error:
+        raise BadInput(
+            f"cannot write {output}: {error.strerror}",
+            hint="the directory must exist and be writable by this user",
+        ) from error
+    return 0

@@ -1,0 +1,89 @@
+"""`polity notify test`."""
+
+import socket
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, CommandGroup, Location, Options, json_option, with_location
+from polity_cli.client.client import Client
+from polity_cli.config.settings import Settings
+from polity_cli.doctor.finding import OK
+from polity_cli.doctor.notify import check_notify
+from polity_cli.errors import BadConfiguration, PolityError, Unfit
+from polity_cli.notify.channel import Channel
+from polity_cli.notify.message import trial
+from polity_cli.system.clock import Deadline, sleep
+from polity_cli.system.stop import Stop
+from polity_cli.watch.sinks import DeliveryFailed
+
+_RELOAD_S, _POLL_S = 5.0, 0.5
+"""The usual test follows a reload, from which even a busy agent is back within this time."""
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Try the notifications.",
+    exits=(2,),
+    example="polity notify test",
+    no_args_is_help=False,
+)
+def notify() -> None:
+    """With a table [notify] in polity.toml, the voters send a message when a problem begins or ends."""
+
+
+@notify.command(
+    "test",
+    cls=Command,
+    short_help="Send a test message from this node.",
+    exits=(2, 8, 130),
+    meanings={8: "the table [notify] is missing or invalid, or the delivery has failed"},
+    example="polity notify test",
+)
+@json_option
+@with_location
+def send_test(as_json: bool, location: Location) -> int:
+    """Send a test message as the table [notify] says, and call the heartbeat's URL if there is one.
+
+    This command sends by itself, so it needs neither Serf nor a quorum. It warns if the agents would not
+    send.
+    """
+    with open_invocation("notify test", Options(as_json=as_json, location=location)) as invocation:
+        settings = invocation.settings
+        if (table := settings.notify) is None:
+            raise BadConfiguration(
+                "the configuration has no table [notify]",
+                hint=f"add [notify] with a url to {settings.config or '/etc/polity/polity.toml'}",
+            )
+        node, warnings = _ask_agents(settings)
+        channel = Channel(table, node, Stop())
+        where = f"in the table [notify] of {settings.config}"
+        try:
+            channel.send(trial(table, node))
+        except DeliveryFailed as error:
+            hint = f"check {'exec' if table.exec else 'the URL and the format'} {where}"
+            raise Unfit(f"the test message was not delivered: {error}", hint=hint) from None
+        try:
+            if channel.has_heartbeat:
+                channel.call_heartbeat_url()
+        except DeliveryFailed as error:
+            text = f"the test message was delivered, but the heartbeat was not: {error}"
+            raise Unfit(text, hint=f"check the heartbeat's URL {where}") from None
+        data = {"outcome": "sent", "node": node, "has_heartbeat": channel.has_heartbeat, "warnings": warnings}
+        text = f"{node} has sent a test message{' and a heartbeat' * channel.has_heartbeat}"
+        return invocation.report(Answer(data, text, note=". ".join(warnings)))
+
+
+def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
+    """This node's name, and what keeps the agents from sending."""
+    try:
+        with Client(settings, uses_ledger=False) as client, client.session() as session:
+            reloaded = Deadline(_RELOAD_S)
+            while (
+                findings := [it for it in check_notify(settings, session) if it.level != OK]
+            ) and reloaded.left_s():
+                sleep(_POLL_S)
+            return session.node, [f"{it.text}; {it.advice}" for it in findings]
+    except PolityError as error:
+        return socket.gethostname(), [f"cannot check whether the agents send: {error}"]

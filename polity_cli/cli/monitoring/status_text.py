@@ -1,0 +1,177 @@
+"""The screen of `polity status`."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any
+
+from polity_cli.cli.common.electorate_text import counted
+from polity_cli.cli.common.terminal import columns, printable
+from polity_cli.run.slots.cron import time_of
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.status import View
+from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
+from polity_cli.wire.report import Phase
+
+_MOST_ROWS = 8
+_MOST_NAMES = 5
+_WELL = (ServiceState.RUNNING, ServiceState.FINISHED, ServiceState.HELD, JobState.DONE, JobState.UNKNOWN)
+_Row = Sequence[str]
+
+
+def screen(view: View, *, shows_all: bool) -> list[str]:
+    """Return the lines. Without a quorum, only the nodes and their pins are known."""
+    most = None if shows_all else _MOST_ROWS
+    parts = [_reported_pins(view)] if view.work is None else _parts_on_work(view.work, most)
+    parts.append(_nodes(view.data, most))
+    lines: list[str] = []
+    for part in parts:
+        if part and lines:
+            lines.append("")
+        lines += part
+    return lines
+
+
+def _parts_on_work(work: Work, most: int | None) -> list[list[str]]:
+    services = [_service_row(service) for service in work.services]
+    jobs = [_job_row(job) for job in work.jobs]
+    others = [_service_row(role) for role in work.held]
+    parts = [
+        _problems(work, most),
+        _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
+        _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
+        _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, most),
+        _table(("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), others, most),
+    ]
+    if work.vacant:
+        parts.append([f"Vacant locks and other roles: {_names(work.vacant, most is None)}"])
+    return parts
+
+
+def _reported_pins(view: View) -> list[str]:
+    """Name the pinned work of the nodes that answer, for a status without a quorum."""
+    lines = []
+    for node, report in view.reports.items():
+        for work in report.work:
+            if work.is_pinned:
+                state = "keeps running" if work.phase == Phase.UP else "is not up"
+                reason = f" ({work.pin_reason})" if work.pin_reason else ""
+                lines.append(printable(f"{work.role} is pinned{reason}, and {state} on {node}"))
+    return lines
+
+
+def _problems(work: Work, most: int | None) -> list[str]:
+    lines = [printable(work.headline)]
+    for problem in work.problems[:most]:
+        mark = "FAIL" if problem.level is Level.ERROR else "warn"
+        lines += [f"{mark}  {printable(problem.text)}", f"      {printable(problem.hint)}"]
+    kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
+    lines += _rest(len(work.problems), most)
+    if kinds:
+        lines.append(f"The manual's troubleshooting.md explains: {kinds}")
+    return lines
+
+
+def _maintenance_rows(work: Work) -> list[_Row]:
+    return [
+        (name, state, _local(datetime.fromisoformat(since)) if since else "-", reason or "-")
+        for state, found in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
+        for name, reason, since in found
+    ]
+
+
+def _service_row(service: Service) -> _Row:
+    holders = _names(service.holders)
+    if service.seats > 1:
+        holders += f" ({len(service.holders)} of {service.seats})"
+    if service.state == ServiceState.DOWN and service.holders:
+        holders += " (next)"
+    standbys = [*(service.standbys or ()), *(f"{node} (unfit)" for node in service.unfit)]
+    standbys += [f"{node} (drained)" for node in service.drained_standbys]
+    return (
+        service.role,
+        service.state,
+        holders,
+        _local(datetime.fromisoformat(service.since)) if service.since else "-",
+        "?" if service.standbys is None else _names(standbys),
+    )
+
+
+def _job_row(job: ScheduledJob) -> _Row:
+    last = "-"
+    if run := job.last:
+        started = _local(datetime.fromtimestamp(run.begun_at)) if job.line and run.begun_at else run.slot
+        attempt = f", attempt {run.attempt}" if run.attempt > 1 else ""
+        last = f"{started}{f' on {run.node}' if run.node else ''}{attempt}"
+    success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "none"
+    if job.failures:
+        success += f"; {job.failures} failed"
+    return (
+        job.role,
+        job.state.replace("_", " "),
+        last,
+        _local(time_of(job.next)) if job.next else "-",
+        success,
+    )
+
+
+def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
+    electorate = data["electorate"]
+    if electorate is None:
+        return []
+    answering = sum(voter["enrolled"] and voter["answers"] for voter in electorate["voters"])
+    spare = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
+    lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {spare}"]
+    for (is_other, state), names in sorted(_nodes_by_state(data).items()):
+        lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, most is None)}")
+    versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]
+    if len({version for _, version in versions}) > 1:
+        lines.append(printable(f"  versions differ: {grouped(versions)}"))
+    unseen = [
+        node["node"]
+        for node in data["nodes"]
+        if node["status"] == MemberStatus.ALIVE and not node["has_report"]
+    ]
+    if unseen:
+        lines.append(f"  no report, so disk, clock and starts are not known: {_names(unseen, most is None)}")
+    return lines
+
+
+def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
+    """Group the nodes by whether they are no voters, and by the words for their state."""
+    voters = data["electorate"]["voters"]
+    answers = {voter["node"]: voter["answers"] for voter in voters if voter["enrolled"]}
+    cannot_write = {voter["node"] for voter in voters if voter["disk_fault"]}
+    groups = defaultdict(list)
+    for node in data["nodes"]:
+        name = node["node"]
+        state = node["status"]
+        if name in cannot_write:
+            state += ", but cannot write"
+        elif state == MemberStatus.ALIVE and name in answers and not answers[name]:
+            state += ", but does not answer"
+        groups[name not in answers, state].append(name)
+    return groups
+
+
+def _table(head: _Row, rows: Sequence[_Row], most: int | None) -> list[str]:
+    """Return the lines of a table. Rows that are not well come first, so that they are never cut off."""
+    if not rows:
+        return []
+    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _WELL)[:most]])
+    return lines + _rest(len(rows), most)
+
+
+def _rest(count: int, most: int | None) -> list[str]:
+    return [f"and {count - most} more; --all lists them"] if most is not None and count > most else []
+
+
+def _names(names: Sequence[str], shows_all: bool = False) -> str:
+    shown = names if shows_all else names[:_MOST_NAMES]
+    rest = f" and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
+    return printable(", ".join(shown)) + rest or "-"
+
+
+def _local(time: datetime) -> str:
+    return time.astimezone().strftime("%Y-%m-%d %H:%M")

@@ -1,0 +1,12 @@
+"""Tells the reader of `who` and `log` that a role waits for work on another node."""
+
+from polity_cli.cli.common.terminal import printable
+from polity_cli.client.session import Session
+from polity_cli.client.work_locks import blocking_node
+from polity_cli.system.clock import Deadline
+
+
+def note_on_block(session: Session, seat: str, holder: str | None, deadline: Deadline) -> str:
+    if node := blocking_node(session, seat, holder, deadline):
+        return printable(f"{seat} starts only when its work on {node} has stopped; see `polity status`")
+    return ""

@@ -1,0 +1,40 @@
+"""`polity forget ROLE`."""
+
+from functools import partial
+
+import click
+
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, reason_option, with_options
+from polity_cli.cli.common.results import holder_and_term
+from polity_cli.cli.roles.decision import decide
+from polity_cli.client import uses
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.tenure import check_role
+from polity_cli.maintenance.pin_checks import unless_pinned
+
+
+@click.command(
+    cls=Command,
+    short_help="Retire a role that is no longer used.",
+    exits=(2, 3, 4, 5, 6, 7, 8, 130),
+    example="polity forget bakcup",
+)
+@click.argument("role")
+@reason_option
+@with_options
+def forget(role: str, reason: str, options: Options) -> int:
+    """Remove a vacant ROLE from the lists: a retired service or job, or a mistyped name.
+
+    `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots
+    and log continue. Exits with 3 if ROLE is held or pinned, and with 4 if there is no such role.
+
+    Forgetting frees no space, because the voters must remember the last term of ROLE.
+    """
+    check_role(role)
+    with open_invocation("forget", options) as invocation:
+        session = invocation.connect()
+        operation = partial(uses.forget, session, reason=reason)
+        decision = decide(invocation, Purpose.FORGET, role, unless_pinned(session, operation))
+        text = f"{role} is forgotten" if decision.error is None else ""
+        return invocation.report(decision.answer(holder_and_term(decision.outcome.tenure), text))

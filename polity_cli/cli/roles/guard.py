@@ -1,0 +1,167 @@
+"""`polity guard`."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, Seconds, from_home
+from polity_cli.cli.common.terminal import say
+from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.errors import GuardBusy, TermRefused
+from polity_cli.fencing import guard as guard_module
+from polity_cli.fencing import state_file
+from polity_cli.fencing.state_file import GuardState
+
+DEFAULT_WAIT_S = 60.0
+
+
+def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
+    if not 0 <= value < 1e6:
+        raise click.BadParameter("give a number of seconds, such as 60, or 0 for no waiting")
+    return value
+
+
+@click.command(
+    cls=Command,
+    short_help="Protect a resource from the commands of former holders.",
+    exits=(2, 3, 5, 8, 125, 126, 127, 130),
+    meanings={
+        0: "yes: the term may pass; with CMD the exit code is CMD's own",
+        3: "refused: the guard has seen a higher term (see --conflict-exit-code)",
+        5: "busy: another command is still running; nothing was started, so it is safe to retry",
+        8: "the state file is damaged, was not written by the guard, or cannot be written",
+        125: "CMD cannot be started: this host lacks memory or processes",
+        126: "CMD cannot be started: not executable",
+        127: "CMD cannot be started: not found",
+        130: "interrupted (128 + N if signal N killed CMD)",
+    },
+    example="polity guard --state /var/lib/backup.term --role backup --term 7 -- cp -a /data/. /backup/",
+    context_settings={"allow_interspersed_args": False},
+)
+@click.option(
+    "--state", callback=from_home, metavar="FILE", required=True, help="The file that keeps the highest term."
+)
+@click.option(
+    "--term",
+    metavar="N",
+    type=click.IntRange(1, MAX_TERM),
+    envvar="POLITY_TERM",
+    help="The caller's term [default: the variable POLITY_TERM].",
+)
+@click.option(
+    "--role",
+    metavar="ROLE",
+    envvar="POLITY_ROLE",
+    help="The role that FILE guards; any other role is a usage error [default: the variable POLITY_ROLE].",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    metavar="SECONDS",
+    type=Seconds(),
+    default=DEFAULT_WAIT_S,
+    show_default=True,
+    callback=_check_wait,
+    help="How long to wait for a command that is still running.",
+)
+@click.option(
+    "--conflict-exit-code",
+    metavar="CODE",
+    type=click.IntRange(1, 255),
+    default=3,
+    show_default=True,
+    help="The exit code of a refusal, in case CMD itself exits with 3.",
+)
+@click.option("--show", is_flag=True, help="Only print the content of FILE.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object on stdout; not with CMD.")
+@click.argument("command", metavar="[-- CMD...]", nargs=-1, type=click.UNPROCESSED)
+@click.pass_context
+def guard(
+    ctx: click.Context,
+    state: str,
+    term: int | None,
+    role: str | None,
+    wait_s: float,
+    conflict_exit_code: int,
+    show: bool,
+    as_json: bool,
+    command: tuple[str, ...],
+) -> int:
+    """Run CMD unless the guard has seen a higher term before. This makes terms work as fencing tokens.
+
+    FILE keeps the highest term that the guard has seen. The guard refuses a lower term with exit code 3. It
+    writes a higher term to disk, and waits until no other guarded command is running. So no two commands run
+    at once, and after a command has started, no command of a lower term starts. Only the guard may change
+    FILE, FILE.lock and FILE.running.
+
+    Without CMD the guard only checks and records the term. This host needs neither Serf nor a polity.
+    """
+    if show:
+        given = [name for name in ("term", "role") if _is_on_command_line(ctx, name)]
+        if given or command:
+            what = "CMD" if command else f"--{given[0]}"
+            raise click.UsageError(f"--show changes nothing: leave out {what}", ctx=ctx)
+    elif term is None:
+        raise click.UsageError("give --term, or set POLITY_TERM", ctx=ctx)
+    if not state:
+        raise click.UsageError("--state is empty", ctx=ctx)
+    if command and as_json:
+        raise click.UsageError("--json does not go with CMD, because stdout is CMD's", ctx=ctx)
+    with open_invocation("guard", Options(as_json=as_json)) as invocation:
+        if show or term is None:
+            return invocation.report(_show(state))
+        try:
+            if command:
+                return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
+            answer = _check(state, term, role, wait_s)
+        except TermRefused as error:
+            error.exit_code = conflict_exit_code
+            answer = Answer(_result("refused", state, term), error=error)
+        return invocation.report(answer)
+
+
+def _is_on_command_line(ctx: click.Context, name: str) -> bool:
+    return ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
+
+
+def _show(path: str) -> Answer:
+    state = state_file.read(path)
+    running = guard_module.running(path)
+    if state is None:
+        text = f"{path}: no term seen yet"
+    else:
+        text = f"{path}: {_role_prefix(state)}term {state.term} is the highest seen"
+    if running is not None:
+        text += f"; {running} runs"
+    return Answer(_result("shown", path, None), text)
+
+
+def _check(path: str, term: int, role: str | None, wait_s: float) -> Answer:
+    try:
+        before, now = guard_module.check(path, term, role, wait_s=wait_s, on_wait=say)
+    except GuardBusy as error:
+        return Answer(_result("busy", path, term), error=error)
+    if before is not None and before.term == term:
+        return Answer(_result("known", path, term), f"{_role_prefix(now)}term {term} is the highest seen")
+    was = "no term" if before is None else f"term {before.term}"
+    return Answer(
+        _result("recorded", path, term), f"{_role_prefix(now)}term {term} is recorded; {was} before"
+    )
+
+
+def _role_prefix(state: GuardState) -> str:
+    return "" if state.role is None else f"{state.role}, "
+
+
+def _result(outcome: str, path: str, given: int | None) -> dict[str, object]:
+    """Return the JSON object: the outcome, the term that was given, and the guard's current state."""
+    state = state_file.read(path)
+    running = guard_module.running(path)
+    return {
+        "outcome": outcome,
+        "state": path,
+        "given": given,
+        "term": None if state is None else state.term,
+        "role": None if state is None else state.role,
+        "running": None if running is None else running.term,
+    }

@@ -1,0 +1,193 @@
+"""`polity log ROLE`."""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import Command, Options, cached_option, with_options
+from polity_cli.cli.common.results import FROM_LEDGER, local_time
+from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.roles.blocked import note_on_block
+from polity_cli.client.explain import never_held
+from polity_cli.client.local import known_history
+from polity_cli.consensus.history import HistoryEntry, missing
+from polity_cli.consensus.tenure import check_role
+from polity_cli.run.reasons import (
+    CLOSED,
+    FORMER_RUN_STARTS,
+    LEFT_HELD,
+    NOT_STARTED,
+    RUN_STARTS,
+    WHY_LEFT_HELD,
+)
+from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.run.slots.slot_user import SlotUser, split_note
+from polity_cli.status.role_log import Move, RoleLog, move_of, read_log
+from polity_cli.status.work_events import WorkEvent, work_events
+from polity_cli.system.clock import utc
+
+_STARTED_HERE = "the node already held the role, and takes a new term for its work"
+_PLAIN = {
+    RUN_STARTS: _STARTED_HERE,
+    FORMER_RUN_STARTS: _STARTED_HERE,
+    CLOSED: "the Python program stopped its work, and gave the role back",
+    LEFT_HELD: f"given back late: {WHY_LEFT_HELD}",
+    NOT_STARTED: "given back before the work had started",
+}
+"""What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""
+
+
+@click.command(
+    cls=Command,
+    short_help="Show who held a role when, and why it moved.",
+    exits=(2, 4, 5, 7, 8, 130),
+    example="polity log primary -n 50",
+)
+@click.argument("role")
+@click.option(
+    "-n",
+    "limit",
+    type=click.IntRange(1, 500),
+    default=20,
+    show_default=True,
+    metavar="COUNT",
+    help="How many terms to list.",
+)
+@cached_option
+@with_options
+def log(role: str, limit: int, cached: bool, options: Options) -> int:
+    """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
+
+    Lines without a term show when the work of a service was killed, restarted for a changed line, pinned,
+    unpinned, blocked or unblocked, and when a node stopped it for lack of a quorum.
+
+    The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
+    time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is
+    still unhealthy. Exits with 4 if no node ever held ROLE.
+    """
+    check_role(role)
+    with open_invocation("log", options) as invocation:
+        if cached:
+            return invocation.report(_from_ledger(invocation, role, limit))
+        return invocation.report(_from_quorum(invocation, role, limit))
+
+
+class _Found(NamedTuple):
+    """`note` goes to stderr."""
+
+    log: RoleLog
+    events: Sequence[WorkEvent] = ()
+    note: str = ""
+    is_cached: bool = False
+
+
+def _from_ledger(invocation: Invocation, role: str, limit: int) -> Answer:
+    node, ledger = invocation.open_ledger()
+    role_log = RoleLog(known_history(ledger, role, limit=limit))
+    note = f"from the ledger of {node}, which may lack some terms"
+    return _answer(invocation, role, limit, _Found(role_log, note=note, is_cached=True))
+
+
+def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
+    session = invocation.connect()
+    role_log = invocation.with_retries(lambda: read_log(session, role, limit, invocation.deadline))
+    note = ""
+    if role_log.entries and role_log.newest_term == role_log.term:
+        note = note_on_block(session, role, role_log.entries[0].holder, invocation.deadline)
+    events = work_events(session, role, role_log, limit, invocation.deadline)
+    return _answer(invocation, role, limit, _Found(role_log, events, note))
+
+
+def _answer(invocation: Invocation, role: str, limit: int, found: _Found) -> Answer:
+    role_log = found.log
+    data = {
+        "role": role,
+        "outcome": "vacant" if role_log.is_empty else "told",
+        "tenures": [_row(entry, earlier) for entry, earlier in _oldest_first(role_log.entries)],
+        "events": [{"seen": utc(event.at), "node": event.node, "text": event.text} for event in found.events],
+        "missing": missing(role_log.entries)[::-1],
+        "lacks_early_terms": role_log.lacks_early_terms(limit),
+        "source": "ledger" if found.is_cached else "quorum",
+        "seconds": invocation.seconds(),
+    }
+    if role_log.is_empty:
+        return Answer(data, error=never_held(role, FROM_LEDGER if found.is_cached else ""))
+    lines = []
+    if role_log.lacks_early_terms(limit):
+        who = "this ledger lacks" if found.is_cached else "no answering voter knows"
+        lines.append(f"...  earlier terms that {who}")
+    if role_log.entries:
+        lines += _lines(role_log.entries, found.events)
+    if role_log.term > role_log.newest_term:
+        lines.append(f"...  the role is in term {role_log.term} now")
+    return Answer(data, "\n".join(lines), note=found.note)
+
+
+def _oldest_first(entries: Sequence[HistoryEntry]) -> Iterator[tuple[HistoryEntry, HistoryEntry | None]]:
+    """Yield each entry with the entry before it. `entries` are newest first."""
+    earlier = None
+    for entry in reversed(entries):
+        yield entry, earlier
+        earlier = entry
+
+
+def _row(entry: HistoryEntry, earlier: HistoryEntry | None) -> dict[str, object]:
+    return {
+        "term": entry.term,
+        "holder": entry.holder,
+        "seen": utc(entry.at),
+        "reason": entry.reason,
+        "slot": entry.slot or None,
+        "transferred": entry.is_transfer,
+        "taken_over": move_of(entry, earlier) is Move.TAKE_OVER,
+    }
+
+
+def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) -> list[str]:
+    """Return the table of tenures and events, oldest first. `entries` are newest first."""
+    digits = len(str(entries[0].term))
+    width = max(len(_holder_of(entry)) for entry in entries)
+
+    def line(term: str, at: int, node: str, text: str) -> str:
+        return f"{term:>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}".rstrip()
+
+    lines = []
+    pending = list(events)
+    for entry, earlier in _oldest_first(entries):
+        while earlier is not None and pending and pending[0].at < entry.at:
+            lines.append(line("", *pending.pop(0)))
+        if earlier is not None and missing([entry, earlier]):
+            lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
+        lines.append(line(str(entry.term), entry.at, _holder_of(entry), _details(entry, earlier)))
+    return lines + [line("", *event) for event in pending]
+
+
+def _holder_of(entry: HistoryEntry) -> str:
+    return printable(entry.holder) if entry.holder else "vacant"
+
+
+def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
+    """Return the reason of a tenure, its slot, and how the role has moved."""
+    reason, job = split_note(entry.reason)
+    details = []
+    if reason:
+        details.append(_PLAIN.get(reason, reason))
+    if entry.slot:
+        details.append(_slot_text(entry.slot, job))
+    if move := move_of(entry, earlier):
+        details.append(move.value)
+    return "; ".join(details)
+
+
+def _slot_text(recorded: str, job: SlotUser | None) -> str:
+    """Describe a slot. Of a job's note, only a cron line that is no digest means something to a reader."""
+    slot, attempt = split_attempt(recorded)
+    text = f"for the slot {slot}"
+    if attempt > 1:
+        text = f"attempt {attempt} {text}"
+    if job and job.line and not job.line.startswith("#"):
+        text += f" of '{job.line}'"
+    return text

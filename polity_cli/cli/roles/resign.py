@@ -1,0 +1,104 @@
+"""`polity resign ROLE`."""
+
+from collections.abc import Callable
+from functools import partial
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
+from polity_cli.cli.common.results import holder_and_term
+from polity_cli.cli.roles.decision import decide
+from polity_cli.cli.roles.seats import OnSeats, as_json
+from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import Seat, check_seats
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import BadInput, GuardFailed
+from polity_cli.maintenance.pin_checks import unless_pinned
+
+
+@click.command(
+    cls=Command,
+    exits=(2, 3, 4, 5, 6, 7, 8, 130),
+    example="polity resign primary",
+)
+@click.argument("role")
+@click.option(
+    "--term", type=click.IntRange(min=1), metavar="N", help="Only if this node holds ROLE in this term."
+)
+@click.option(
+    "--released",
+    is_flag=True,
+    hidden=True,  # for the watchdog of `polity run`, which knows that the role's command has exited
+)
+@max_option
+@reason_option
+@with_options
+def resign(role: str, term: int | None, released: bool, seats: int, reason: str, options: Options) -> int:
+    """Give ROLE back, if this node holds it.
+
+    Exits with 0 if this node held ROLE until now, with 4 if it was already vacant, and with 3 if another node
+    holds it or --term does not match. With --max, this node gives back all its seats, and exits with 3 if
+    only other nodes hold seats. A pinned ROLE is refused with 3.
+    """
+    check_seats(role, seats)
+    if seats > 1 and term is not None:
+        raise BadInput(
+            "--max and --term exclude each other",
+            hint="each seat has its own terms: name the seat, as ROLE#2",
+        )
+    if released:
+        # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.
+        terminal.never_wait_for_stderr()
+    with open_invocation("resign", options) as invocation:
+        session = invocation.connect()
+        operation: Callable[..., Outcome] = partial(
+            session.recall, holder=session.node, term=term, released=released, reason=reason
+        )
+        if not released:
+            operation = unless_pinned(session, operation)
+        on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+        if on_seats is None:
+            decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)
+        else:
+            decision = on_seats.resign()
+        tenure = decision.outcome.tenure
+        verdict = decision.outcome.verdict
+        data = {**holder_and_term(tenure), "seats": as_json(on_seats.changed) if on_seats else None}
+        text = ""
+        if tenure is not None and verdict is Verdict.GUARD:
+            error = _refusal(role, tenure, session.node, term)
+            if on_seats is not None:
+                error = GuardFailed(
+                    f"{session.node} holds none of the first {seats} seats of {role}",
+                    hint=f"`polity who --max {seats} {shell_word(role)}` shows their holders",
+                )
+            decision = decision._replace(error=error)
+        elif tenure is not None and verdict is Verdict.RECALLED:
+            data["outcome"] = "resigned"
+            resigned = on_seats.changed if on_seats else [Seat(1, role, tenure)]
+            text = "\n".join(
+                f"{seat.role} is vacant (term {seat.tenure.term}); {session.node} has resigned"
+                for seat in resigned
+            )
+        # The watchdog shares stdout with the command of `polity run`, so its text goes to stderr.
+        return invocation.report(
+            decision.answer(data, note=text) if released else decision.answer(data, text)
+        )
+
+
+def _refusal(role: str, tenure: Tenure, node: str, term: int | None) -> GuardFailed:
+    """Explain why `node` cannot resign: the role is in another term, or another node holds it."""
+    if tenure.is_paused:
+        return GuardFailed(f"{role} is paused, so {node} does not hold it", hint="`polity status` shows why")
+    if tenure.holder == node:
+        return GuardFailed(
+            f"{node} holds {role} in term {tenure.term}, not in term {term}, so it keeps the role",
+            hint="leave out --term to give the role back in any term",
+        )
+    return GuardFailed(
+        f"{tenure.holder} holds {role} (term {tenure.term}), so {node} cannot give it back",
+        hint="to take the role from another node, use `polity recall`",
+    )

@@ -1,0 +1,224 @@
+"""`polity who ROLE`."""
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import Command, Options, cached_option, max_option, with_options
+from polity_cli.cli.common.results import FROM_LEDGER, holder_and_term, holder_status, sentence
+from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.roles.blocked import note_on_block
+from polity_cli.cli.roles.decision import decide
+from polity_cli.cli.roles.seats import as_json
+from polity_cli.client.addresses import contacts, no_contact
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.explain import never_held, paused, why_vacant
+from polity_cli.client.gate import Caller
+from polity_cli.client.local import known_tenure, stored_name
+from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import has_voting_ledger, queue_of, waiting_nodes
+from polity_cli.consensus.operation import Purpose
+from polity_cli.consensus.places import ASKER
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import Node
+from polity_cli.voter.ledger import Ledger
+
+_MIN_QUEUE_S = 0.05
+"""A quorum of agents answers in a millisecond, which is too short a limit on a busy machine."""
+_MAX_QUEUE_S = 1.0
+"""Voters of earlier versions never name the queue, and the holder is known already."""
+_UNKNOWN = {
+    **holder_and_term(None),
+    "source": "quorum",
+    "slot": None,
+    "is_paused": None,
+    "holder_status": None,
+    "waiting": None,
+}
+
+
+@click.command(
+    short_help="Show who holds a role, and who stands by.",
+    cls=Command,
+    exits=(2, 4, 5, 7, 8, 130),
+    example='ssh -- "$(polity who -q primary)" uptime',
+)
+@click.argument("role")
+@max_option
+@cached_option
+@click.option("-q", "--quiet", is_flag=True, help="Print only the holder's name.")
+@click.option("--address", is_flag=True, help="Print only the holder's IP address in Serf.")
+@with_options
+def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options: Options) -> int:
+    """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
+
+    Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant or paused, and then prints nothing to
+    stdout. Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
+    With --max, each held seat has a line, and the exit code is 4 if all seats are vacant.
+    """
+    check_seats(role, seats)
+    quiet = quiet or address
+    with open_invocation("who", options) as invocation:
+        if seats > 1:
+            return invocation.report(
+                _of_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
+            )
+        answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
+        if address or options.as_json:
+            answer = _with_contact(invocation, answer, cached=cached, is_required=address)
+        return invocation.report(answer._replace(data={**answer.data, "seats": None}))
+
+
+def _of_seats(
+    invocation: Invocation, role: str, count: int, *, cached: bool, quiet: bool, address: bool
+) -> Answer:
+    """A line for each held seat. In JSON, the keys beside `seats` describe the first held seat."""
+    try:
+        seating, members, waiting = _read_seats(invocation, role, count, cached=cached)
+    except NoQuorum as failure:
+        data = {"role": role, "outcome": "no_quorum", **_UNKNOWN, **no_contact()._asdict(), "seats": None}
+        return Answer({**data, "seconds": invocation.seconds()}, error=failure)
+    shown = [seat for seat in seating.held if not seat.tenure.is_paused] or seating.seats[:1]
+    answers = [_describe(seat.role, seat.tenure, members, quiet=quiet, cached=cached) for seat in shown]
+    if address or invocation.options.as_json:
+        answers = [
+            _with_contact(invocation, answer, cached=cached, is_required=address) for answer in answers
+        ]
+    data = {"role": shown[0].role, **answers[0].data, "seats": as_json(seating.seats), "waiting": waiting}
+    error = next((answer.error for answer in answers if answer.error), None)
+    if not seating.held:
+        error = RoleUnfilled(f"all {count} seats of {role} are vacant{FROM_LEDGER if cached else ''}")
+    text = "\n".join(answer.text for answer in answers if answer.text)
+    answer = Answer({**data, "seconds": invocation.seconds()}, text, error)
+    if not quiet:
+        answer = _with_waiters(answer, waiting, separator="\n")
+    return answer._replace(note="\n".join(filter(None, (answer.note, seating.note_on_others()))))
+
+
+def _read_seats(
+    invocation: Invocation, role: str, count: int, *, cached: bool
+) -> tuple[Seating, Sequence[Node], list[str] | None]:
+    """Return the seats, Serf's members unless `cached`, and the nodes that stand by."""
+    if cached:
+        _, ledger = invocation.open_ledger()
+        names = [seat_name(role, number) for number in range(1, count + 1)]
+        seats = [Seat(number, name, known_tenure(ledger, name)) for number, name in enumerate(names, 1)]
+        return Seating(role, seats), (), _waiting_in(ledger, role)
+    session = invocation.connect()
+
+    def ask() -> Seating:
+        with invocation.admitted(Caller.OTHER):
+            names = seat_names(session, role, count, invocation.deadline)
+            return read_seats(session, role, names, invocation.deadline)
+
+    seating = invocation.with_retries(ask)
+    tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.is_leased)
+    return seating, session.members(), _waiting(session, role, tenure, Deadline(_MAX_QUEUE_S))
+
+
+def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_required: bool) -> Answer:
+    """Add the holder's address and tags, and make the address the answer's text."""
+    holder = answer.data["holder"]
+    contact = no_contact()
+    error = answer.error
+    if isinstance(holder, str):
+        try:
+            if cached:
+                with connect_to_serf(invocation.settings, invocation.options.timeout) as serf:
+                    contact = contacts(serf).get(holder, contact)
+            else:
+                contact = invocation.session.contacts().get(holder, contact)
+        except SerfError:
+            if is_required:
+                raise
+        if is_required and contact.address is None:
+            error = Unfit(
+                f"{holder} holds the role, but Serf does not know that node or its address",
+                hint="start the node again, or move the role with `polity transfer`",
+            )
+    return answer._replace(data={**answer.data, **contact._asdict()}, text=contact.address or "", error=error)
+
+
+def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
+    node, ledger = invocation.open_ledger()
+    answer = _describe(role, known_tenure(ledger, role), (), quiet=quiet, cached=True)
+    note = f"from the ledger of {node}, which may be out of date" if quiet and answer.text else ""
+    waiting = _waiting_in(ledger, role)
+    data = {"role": role, **answer.data, "waiting": waiting, "seconds": invocation.seconds()}
+    answer = answer._replace(data=data, note=note)
+    return answer if quiet else _with_waiters(answer, waiting)
+
+
+def _waiting_in(ledger: Ledger, role: str) -> list[str]:
+    places = ledger.queue(stored_name(ledger, role)).places
+    return list(dict.fromkeys(place.node for place in places if place.node != ASKER))
+
+
+def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
+    session = invocation.connect()
+    decision = decide(invocation, Purpose.QUERY, role, session.who)
+    tenure = decision.outcome.tenure
+    if decision.error is not None or tenure is None:
+        return decision.answer(_UNKNOWN)
+    answer = _describe(role, tenure, session.last_members, quiet=quiet, cached=False)
+    waiting = None
+    if invocation.options.as_json or not (quiet or tenure.is_unused):
+        # Voters may be of an earlier version than the holder's run, so wait only as long as the quorum took.
+        timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S)
+        waiting = _waiting(session, role, tenure, invocation.deadline.within(timeout_s))
+    answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
+    answer = _with_waiters(answer, waiting)
+    block = "" if quiet else note_on_block(session, role, tenure.holder, invocation.deadline)
+    return answer._replace(note="\n".join(filter(None, (answer.note, block))))
+
+
+def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> list[str] | None:
+    """Return the nodes that stand by, or None if that is unknown.
+
+    Voters of earlier versions never answer, so voters are asked only if a run of this version holds the role.
+    """
+    members = session.last_members
+    with suppress(PolityError):  # the holder is known, and that is the answer
+        if not tenure.is_leased and not has_voting_ledger(session, deadline):
+            return None
+        if queue := queue_of(session, session.name_of(role, deadline=deadline), deadline=deadline):
+            return waiting_nodes(queue.places, members or session.members())
+    return None
+
+
+def _with_waiters(answer: Answer, waiting: Sequence[str] | None, separator: str = "; ") -> Answer:
+    """Add the nodes that stand by. A script may search stdout for a node's name, so a pipe gets none."""
+    if not waiting:
+        return answer
+    text = f"waiting: {printable(', '.join(waiting))}"
+    if answer.text and sys.stdout is not None and sys.stdout.isatty():
+        return answer._replace(text=f"{answer.text}{separator}{text}")
+    return answer._replace(note=text)
+
+
+def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool, cached: bool) -> Answer:
+    """Return the answer for a known tenure. A vacant role is an error."""
+    caveat = FROM_LEDGER if cached else ""
+    data = {
+        "outcome": "vacant" if tenure.is_vacant else "held",
+        **holder_and_term(tenure),
+        "source": "ledger" if cached else "quorum",
+        "slot": tenure.slot or None,
+        "is_paused": tenure.is_paused,
+        "holder_status": holder_status(tenure, members),
+    }
+    if tenure.is_paused:  # a script must not take the holder for a node
+        error = RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=paused(role, tenure).hint)
+        return Answer({**data, "outcome": "vacant", "holder": None}, error=error)
+    if tenure.holder is not None:
+        return Answer(data, tenure.holder if quiet else f"{sentence(role, tenure, members)}{caveat}")
+    if tenure.is_unused:
+        return Answer(data, error=never_held(role, caveat, is_forgotten=tenure.is_forgotten))
+    return Answer(data, error=RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=why_vacant(role)))

@@ -1,0 +1,1 @@
+"""`polity run`, and `polity slots`, which lists its past runs."""

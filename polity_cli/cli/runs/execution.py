@@ -1,0 +1,157 @@
+"""What `polity run` does with its job: checks it, runs it, and turns the result into an exit code."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.interruption import Interrupted, Interruption
+from polity_cli.cli.common.options import Options
+from polity_cli.cli.runs import report as run_report
+from polity_cli.cli.runs.frontend import TerminalFrontend
+from polity_cli.client.client import Client
+from polity_cli.client.explain import shell_word
+from polity_cli.client.seats import check_seats
+from polity_cli.consensus.names import invisible_in
+from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
+from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
+from polity_cli.run.job import Job
+from polity_cli.run.lifecycle import not_started
+from polity_cli.run.reasons import ending_of
+from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.slots.cron import warnings_about
+from polity_cli.run.slots.retries import Attempts, described
+from polity_cli.run.work import Ended
+
+_FAILURES = (PolityError, Interrupted)
+
+
+def check(job: Job, options: Options) -> None:
+    """Raise the PolityError of a run that cannot succeed, before it wins a role and uses up a slot."""
+    check_seats(job.role, job.seats, job.slot)
+    settings = options.location.settings()
+    job.bounds.check()
+    table = settings.misspelt_table(job.role)
+    if table is not None:
+        why = "it has an invisible character" if invisible_in(job.role) else "case matters in names"
+        terminal.say(f"polity: the table [roles.{table}] does not apply to {shell_word(job.role)}: {why}")
+    if job.line:
+        for warning in warnings_about(job.line):
+            terminal.say(f"polity: {warning}")
+    check_machine(job, settings)
+
+
+def execute(
+    job: Job,
+    options: Options,
+    *,
+    conflict_exit_code: int = 3,
+    report: str | None = None,
+    new_command: Callable[..., SupervisedCommand] | None = None,
+) -> int:
+    """Run the job, write its report to the file `report`, and return the exit code."""
+    started = monotonic()
+    frontend = TerminalFrontend(job, verbose=options.verbose)
+    client = Client(options.location.settings())
+    new_work = partial(new_command or SupervisedCommand, cancelled_by=lambda: frontend.interruption.signal)
+    runs = CommandRuns(client, frontend, new_work, options.location.settings, _FAILURES)
+    attempts = Attempts(job, client, frontend, is_silent=not conflict_exit_code)
+    try:
+        ended = attempts.make(runs.execute)
+    except _FAILURES as error:
+        if runs.is_working:  # a report that says "not_started" would invite a second run
+            raise
+        code, reason = _report_failure(error, frontend.interruption, runs, job, conflict_exit_code)
+        if attempts.own_latest is not None and not frontend.interruption.signal:
+            code = result_of(attempts.own_latest).code
+    else:
+        _, code, reason = result_of(ended)
+        _report_end(ended, runs, job)
+    if report is not None:
+        run_report.write(report, _content(job, runs, attempts, code, reason, monotonic() - started))
+    with suppress(Interrupted):  # the exit code stands
+        client.close()
+    return code
+
+
+def _content(
+    job: Job, runs: CommandRuns, attempts: Attempts, code: int, reason: str, seconds: float
+) -> dict[str, object]:
+    """Return the report. It is about the last run that has started the command, or else about the latest."""
+    run = runs.latest
+    outcome = RunOutcome.NOT_STARTED
+    cause = None
+    if runs.started is not None:
+        run = runs.started.run
+        outcome = result_of(runs.started.ended).outcome
+        cause = ending_of(runs.started.ended.reason).cause
+    held = None if run is None else run.held
+    by_number = {found.attempt: found for found in (*attempts.progress.runs, *runs.slot_runs)}
+    return run_report.content(
+        held.job.role if held is not None and held.job.seat > 1 else job.role,
+        outcome,
+        code,
+        node="" if run is None else run.node,
+        term=None if held is None else held.tenure.term,
+        slot=job.slot,
+        attempt=runs.slot_runs[-1].attempt if runs.slot_runs else None,
+        attempts=[by_number[number] for number in sorted(by_number)],
+        given_back=run is not None and run.given_back,
+        reason=reason,
+        cause=cause,
+        seconds=seconds,
+    )
+
+
+def _report_end(ended: Ended, runs: CommandRuns, job: Job) -> None:
+    """Print what the exit code does not tell about the last run."""
+    if ended.unstarted:
+        _say_if_free(runs)
+    elif job.retries and ended.has_failed:  # cron mails output, not exit codes
+        terminal.say(f"polity: {described(job.role, runs.slot_runs[-1])}")
+
+
+def _say_if_free(runs: CommandRuns) -> None:
+    if runs.latest is not None and runs.is_slot_free:
+        terminal.say(f"  the slot {runs.latest.job.slot} is still free")
+
+
+def _report_failure(
+    raised: PolityError | Interrupted,
+    interruption: Interruption,
+    runs: CommandRuns,
+    job: Job,
+    conflict_code: int,
+) -> tuple[int, str]:
+    """Print why the command was not started. Returns the exit code and the reason."""
+    number = interruption.signal
+    error = _error_to_show(raised, interruption, runs)
+    interruption.defer_signals()  # stops its timer
+    is_undone = leaves_work_undone(error)
+    code = 128 + number if number else error.exit_code
+    # With retries the exit code tells of undone work too, for wrappers that hide the output of a success.
+    if code == LostElection.exit_code and not (is_undone and job.retries):
+        code = conflict_code
+    # With --conflict-exit-code 0 a conflict is no error, unless nobody runs the command.
+    if code or is_undone:
+        terminal.print_error(error)
+        is_slot_used = isinstance(error, SlotTaken) and not is_undone
+        has_started = runs.latest is not None and runs.latest.has_started
+        if not is_slot_used and not has_started:
+            _say_if_free(runs)
+    return code, str(error)
+
+
+def _error_to_show(
+    error: PolityError | Interrupted, interruption: Interruption, runs: CommandRuns
+) -> PolityError:
+    """Return the error, or after a signal the error that says how far the run had come."""
+    if interruption.signal and runs.started is not None:
+        return PolityError("interrupted; this node makes no further attempt")
+    if isinstance(error, Interrupted):
+        return PolityError(interruption.message())
+    may_still_win = isinstance(error, OutcomeUnknown) and runs.latest is not None and runs.latest.held is None
+    if interruption.signal and not may_still_win:
+        return not_started()
+    return error

@@ -1,0 +1,81 @@
+"""Connects `polity run` to the terminal and to signals, before its command starts and after it has ended."""
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from time import monotonic
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.interruption import Interrupted, Interruption
+from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.errors import PolityError
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import HeldRole
+from polity_cli.run.job import Job
+from polity_cli.system.stop import Stop
+
+
+class TerminalFrontend(Frontend):
+    """Shows progress on stderr, and stops the run at a signal."""
+
+    def __init__(self, job: Job, *, verbose: bool) -> None:
+        # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
+        self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
+        super().__init__(self.interruption)
+        self._giving_back = self.interruption
+        self._rolled_back: set[str] = set()
+        self._progress = ProgressLine(verbose=verbose, started=monotonic())
+        # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
+        self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
+
+    @property
+    def was_signalled(self) -> bool:
+        return self._giving_back.has_heard
+
+    @contextmanager
+    def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
+        progress = self._progress
+        self.interruption.listen(
+            lambda: progress.draw(f"waiting for the Serf agent at {client.settings.rpc_addr}")
+        )
+        try:
+            with client.session(self.stop, timeout_s, watch=progress) as session:
+                progress.members = session.members
+                self.interruption.defer_signals()
+                try:
+                    yield session
+                finally:
+                    # A waiter borrows many sessions, and names each rolled-back voter once.
+                    unnamed = set(session.rolled_back) - self._rolled_back
+                    progress.end(session.undecodable_answers, sorted(unnamed))
+                    self._rolled_back.update(session.rolled_back)
+        finally:
+            progress.clear()
+
+    @contextmanager
+    def giving_back(self, held: HeldRole) -> Iterator[Stop]:
+        slow = f"still giving {held.job.role} back; Ctrl-C leaves that to the voter on {held.node}"
+        status = terminal.StatusLine()
+        interruption = Interruption()
+        self._giving_back = interruption
+        interruption.listen(lambda: status.draw(slow), has_asked=True)
+        try:
+            yield interruption
+        except (PolityError, Interrupted) as error:
+            if interruption.signal:
+                raise PolityError("interrupted") from error
+            raise
+        finally:
+            interruption.defer_signals()  # stops its timer
+            status.clear()
+
+    def show_progress(self, text: str) -> None:
+        self._progress.note(text)
+
+    def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
+        self._progress.clear()
+        if is_urgent or not self._is_quiet:
+            terminal.print_error(PolityError(text, hint=hint))

@@ -1,0 +1,71 @@
+"""The options that `polity run` and `polity service add` share."""
+
+from collections.abc import Callable
+
+import click
+from click.core import ParameterSource
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.options import Function, SecondsRange, add_options, seconds_option
+from polity_cli.errors import BadInput
+from polity_cli.run.job import HealthCheck
+from polity_cli.run.process.checker import finds_itself
+
+_DOCKER = HealthCheck("")
+
+
+def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
+    if value is not None and value % 1:
+        raise click.BadParameter("voters count a lease in whole seconds: give 2 or 3, not 2.5")
+    return None if value is None else int(value)
+
+
+def health_options(work: str, consequence: str) -> Callable[[Function], Function]:
+    """Add the options of a health check. The help names the `work`, and the `consequence` of its stop."""
+    return lambda function: add_options(
+        function,
+        click.option(
+            "--health-cmd",
+            metavar="'COMMAND'",
+            help=f"A shell command that checks the health of {work}. Exit code 0 means healthy.",
+        ),
+        seconds_option("--health-interval", _DOCKER.interval_s, "The pause before each health check."),
+        seconds_option("--health-timeout", _DOCKER.timeout_s, "A check that takes longer has failed."),
+        click.option(
+            "--health-retries",
+            type=click.IntRange(min=1),
+            metavar="N",
+            default=_DOCKER.retries,
+            show_default=True,
+            help=f"Stop {work} after this many failed checks in a row, {consequence}.",
+        ),
+        click.option(
+            "--health-start-period",
+            type=SecondsRange(0, 86_400),
+            metavar="SECONDS",
+            default=_DOCKER.start_period_s,
+            show_default=True,
+            help="Failures in this time after the start do not count, until a check succeeds.",
+        ),
+    )
+
+
+def health_of(
+    command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
+) -> HealthCheck | None:
+    """The health check that these options ask for. Raises BadInput."""
+    hint = "give a command that succeeds while the service works, such as --health-cmd 'curl -fsS localhost'"
+    if command is not None:
+        if not command.strip():
+            raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
+        if finds_itself(command):
+            terminal.say(
+                "polity: --health-cmd may never fail: its pattern also matches polity's command line"
+            )
+            terminal.say("  use `pgrep -x NAME`, or write the pattern as '[n]ame'")
+        return HealthCheck(command, interval_s, timeout_s, retries, start_period_s)
+    context = click.get_current_context()
+    for name in context.params:
+        if name.startswith("health_") and context.get_parameter_source(name) is not ParameterSource.DEFAULT:
+            raise BadInput(f"--{name.replace('_', '-')} needs --health-cmd", hint=hint)
+    return None

@@ -1,0 +1,356 @@
+"""`polity run ROLE -- CMD...`."""
+
+import signal
+from collections.abc import Iterable
+from math import inf
+
+import click
+from click.core import ParameterSource
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.options import (
+    Command,
+    Options,
+    Seconds,
+    SecondsRange,
+    above_zero,
+    from_home,
+    max_option,
+    reason_option,
+    seconds_option,
+    with_options,
+)
+from polity_cli.cli.runs import execution as run_command
+from polity_cli.cli.runs import report as run_report
+from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
+from polity_cli.consensus.slot import NO_SLOT, check_slot
+from polity_cli.errors import BadInput
+from polity_cli.run.job import LINGER_S, Bounds, Job
+from polity_cli.run.process.privileges import renounce
+from polity_cli.run.slots.attempts import MOST_RETRIES, check_id_for_attempts
+from polity_cli.run.slots.cron import slot_of
+
+
+class RunCommand(Command):
+    """Leaves the words of CMD as they are, its options and any `--` included."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, _with_dashes(args, self.get_params(ctx)))
+
+
+def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[str]:
+    """Insert `--` before CMD if it is missing. CMD starts at the second word that is not an option."""
+    with_value = {
+        name
+        for param in params
+        if isinstance(param, click.Option) and not param.is_flag
+        for name in param.opts
+    }
+    place = 0
+    positional = 0
+    while place < len(words) and words[place] != "--":
+        if not words[place].startswith("-") or words[place] == "-":
+            positional += 1
+            if positional == 2:
+                return [*words[:place], "--", *words[place:]]
+        place += 2 if words[place] in with_value else 1
+    return words
+
+
+def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
+    """The number of a signal that is given as INT, SIGINT or 2."""
+    try:
+        word = name.upper().removeprefix("SIG")
+        number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
+    except (KeyError, ValueError):
+        raise click.BadParameter(f"{name!r} is not a signal: give a name such as TERM, INT or QUIT") from None
+    if number in (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT):
+        raise click.BadParameter(
+            f"{number.name} does not end a command: give a name such as TERM, INT or QUIT"
+        )
+    return number
+
+
+def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
+    return None if value is None else above_zero(ctx, param, value)
+
+
+@click.command(
+    cls=RunCommand,
+    short_help="Run a command on only one node at a time.",
+    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    meanings={
+        0: "CMD succeeded. If CMD fails, polity exits with CMD's code",
+        3: "CMD did not start: ROLE is taken or paused, the slot is used, or this node is drained or unfit",
+    },
+    example="polity run backup --slot '0 3 * * *' -- run-backup",
+)
+@click.argument("role")
+@click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.option("--keep", is_flag=True, help="Keep ROLE after CMD has ended.")
+@max_option
+@click.option(
+    "--conflict-exit-code",
+    type=click.IntRange(0, 255),
+    metavar="CODE",
+    default=3,
+    show_default=True,
+    help="The exit code if another node holds ROLE. With 0, polity also prints nothing, unless the "
+    "holder is gone or no node runs the slot.",
+)
+@click.option(
+    "--report", callback=from_home, metavar="FILE", help="Write the result to FILE, as one JSON object."
+)
+@click.option(
+    "--slot",
+    "line",
+    metavar="'CRON LINE'",
+    help="Run CMD once in the whole cluster for the latest time of this cron line, such as '0 3 * * *'.",
+)
+@click.option(
+    "--slot-id",
+    metavar="ID",
+    help="Like --slot, with an ID of your own. Each ID must come after the last, like dates: 2026-11-24.",
+)
+@click.option(
+    "--retries",
+    type=click.IntRange(0, MOST_RETRIES),
+    metavar="N",
+    default=0,
+    show_default=True,
+    help="With a slot: if CMD fails or its node dies, start it up to N more times, on other nodes first.",
+)
+@click.option(
+    "--retry-delay",
+    type=SecondsRange(0, 86_400),
+    metavar="DURATION",
+    default=60,
+    show_default=True,
+    help="The time between a failure and the next attempt.",
+)
+@click.option(
+    "--rerun",
+    is_flag=True,
+    help="With a slot: make one more attempt now, unless the latest has succeeded or still runs.",
+)
+@click.option(
+    "--start-within",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=_duration,
+    help="With --slot: start no attempt later than this after the slot's time, such as 2h.",
+)
+@click.option(
+    "--wait-for",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=_duration,
+    help="Like --wait, but give up after this time, such as 90 or 10m.",
+)
+@click.option(
+    "--lease",
+    type=SecondsRange(1, 86_400),
+    metavar="SECONDS",
+    callback=whole_seconds,
+    help="How soon another node may take over if this node dies. Sets --check, --grace and --kill-grace. "
+    "A lease below 10 seconds needs nodes with agents, not hooks [default: 51].",
+)
+@click.option(
+    "--take-over/--no-take-over",
+    default=None,
+    help="Take ROLE from a holder whose lease is over [default: on with --lease or a slot].",
+)
+@click.option(
+    "--stop-signal",
+    metavar="SIGNAL",
+    default="TERM",
+    show_default=True,
+    callback=_signal,
+    help="The signal that asks CMD to stop.",
+)
+@seconds_option(
+    "--check", 5.0, "How often to renew the lease, and ask a quorum whether this node still holds ROLE."
+)
+@seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
+@seconds_option("--kill-grace", 10.0, "The time between the stop signal and KILL.")
+@click.option(
+    "--max-runtime",
+    type=Seconds(),
+    metavar="DURATION",
+    callback=_duration,
+    help="Stop CMD after this time, such as 2h, and exit with 124.",
+)
+@click.option(
+    "--linger",
+    type=SecondsRange(0, 86_400),
+    metavar="DURATION",
+    default=int(LINGER_S),
+    show_default=True,
+    help="With a slot: how long processes that CMD leaves behind may work on. If polity then has to end "
+    "them, `polity status` warns. With 0 it ends them at once, and status says nothing.",
+)
+@health_options("CMD", "and exit with 123")
+@click.option(
+    "--no-new-privileges",
+    is_flag=True,
+    help="Keep CMD from using sudo and the like, so that polity can always end it. No effect for root.",
+)
+# The default. Units that were written for earlier versions still pass it.
+@click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
+@reason_option
+@with_options(
+    wait="Stand by in a queue until this node wins ROLE. --timeout then limits only each election.",
+    has_json=False,
+)
+def run(
+    role: str,
+    argv: tuple[str, ...],
+    keep: bool,
+    seats: int,
+    conflict_exit_code: int,
+    report: str | None,
+    line: str | None,
+    slot_id: str | None,
+    retries: int,
+    retry_delay: float,
+    rerun: bool,
+    start_within: float | None,
+    wait_for: float | None,
+    lease: int | None,
+    take_over: bool | None,
+    stop_signal: int,
+    check: float,
+    grace: float,
+    kill_grace: float,
+    max_runtime: float | None,
+    linger: float,
+    health_cmd: str | None,
+    health_interval: float,
+    health_timeout: float,
+    health_retries: int,
+    health_start_period: float,
+    no_new_privileges: bool,
+    reason: str,
+    options: Options,
+) -> int:
+    """Win ROLE, run CMD, and give ROLE back when CMD has ended. Give the same line on each node.
+
+    \b
+    A lock: CMD never runs on two nodes at once.
+      polity run reindex -- run-reindex
+    A service: the other nodes stand by, and take over if the holder dies.
+      polity run web --wait --lease 3 -- run-web
+    A job in a crontab: CMD runs once for each time of the schedule.
+      polity run backup --slot '0 3 * * *' -- run-backup
+
+    CMD must stay in the foreground. It gets polity's signals, and the variables POLITY_ROLE, POLITY_NODE,
+    POLITY_TERM, POLITY_SEAT and, with a slot, POLITY_SLOT and POLITY_ATTEMPT.
+
+    If this node loses ROLE or the quorum, polity stops CMD and its child processes before another node
+    starts. That also holds if polity itself is killed. Unless root runs polity, it cannot stop processes of
+    other users, such as those that CMD starts by sudo.
+
+    A run obeys only_if and priority in this node's table [roles.ROLE]. It never takes over a role that
+    another node holds by `polity elect` or --keep.
+    """
+    with run_report.of_failure(report, role):
+        terminal.log_to_terminal()
+        bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
+        slot = _slot(line, slot_id, keep)
+        job = Job(
+            role,
+            argv,
+            bounds,
+            slot,
+            line=line or "",
+            reason=reason,
+            connection_options=options.location.words(),
+            timeout_s=options.timeout,
+            wait=options.wait or wait_for is not None,
+            keep=keep,
+            wait_for_s=wait_for or inf,
+            takes_over=bool(slot or lease) if take_over is None else take_over,
+            stop_signal=stop_signal,
+            health=health_of(
+                health_cmd, health_interval, health_timeout, health_retries, health_start_period
+            ),
+            max_runtime_s=max_runtime or inf,
+            seats=seats,
+            linger_s=_linger_s(linger, slot),
+        )
+        job = with_attempts(job, retries, retry_delay, rerun, start_within)
+        run_command.check(job, options)
+        if no_new_privileges:
+            renounce(argv[0])
+    terminal.never_wait_for_stderr()
+    return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
+
+
+def bounds_of(lease_s: int) -> Bounds:
+    """The bounds for --lease. Raises BadInput if the user has set one of them too."""
+    source_of = click.get_current_context().get_parameter_source
+    for name in ("check", "grace", "kill_grace"):
+        if source_of(name) is not ParameterSource.DEFAULT:
+            raise BadInput(
+                f"--lease and --{name.replace('_', '-')} exclude each other",
+                hint="give --lease alone, or --take-over with --check, --grace and --kill-grace",
+            )
+    return Bounds.of_lease(lease_s)
+
+
+def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
+    """The job with the options that say when to start it, and how often. Raises BadInput."""
+    has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
+    if has_delay and not retries:
+        raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
+    if within_s is not None and not job.line:
+        raise BadInput(
+            "--start-within needs --slot",
+            hint="add --slot with the job's cron schedule, from whose times the limit counts",
+        )
+    if retries or rerun:
+        _check_attempts(job, "--rerun" if rerun else "--retries")
+    if rerun:  # a user has added it to the job's usual line
+        return job._replace(is_rerun=True)
+    if retries and not job.takes_over:
+        raise BadInput(
+            "--retries and --no-take-over exclude each other",
+            hint="a retry takes the role from a node that has died: leave one of them out",
+        )
+    return job._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
+
+
+def _check_attempts(job: Job, option: str) -> None:
+    """Raise BadInput unless the job's slot can have several attempts."""
+    if not job.slot:
+        raise BadInput(
+            f"{option} needs --slot or --slot-id",
+            hint="the voters count attempts for a slot; to keep a service running, use --wait and --lease",
+        )
+    if not job.line:
+        check_id_for_attempts(job.slot, option)
+
+
+def _linger_s(linger: float, slot: str) -> float:
+    """The time for the processes that the command leaves behind. Raises BadInput."""
+    if slot:
+        return linger
+    if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
+        raise BadInput("--linger needs --slot or --slot-id", hint="let CMD wait for the processes it starts")
+    return 0.0
+
+
+def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
+    """The slot that these options ask for, or "". Raises BadInput."""
+    if line is None and slot_id is None:
+        return NO_SLOT
+    if keep or None not in (line, slot_id):
+        raise BadInput(
+            "--slot, --slot-id and --keep exclude each other",
+            hint="name the slot by a cron line or by an ID; a slot cannot be kept, because it is used once",
+        )
+    if slot_id is not None:
+        return check_slot(slot_id)
+
+    assert line is not None
+    return slot_of(line)

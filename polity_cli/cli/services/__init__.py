@@ -1,0 +1,1 @@
+"""`polity service` and its commands."""

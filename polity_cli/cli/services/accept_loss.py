@@ -1,0 +1,59 @@
+"""`polity service accept-loss`."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import BadInput
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import mirrors
+from polity_cli.units.tie import tie_of_role
+
+
+@click.command(
+    cls=Command,
+    short_help="Start a role on this node's stale copy of a mirrored disk.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={
+        3: "no: another node may still run ROLE, or the voters have not confirmed the change",
+        8: "no systemd, not root, or this node has no complete copy",
+    },
+    example="polity service accept-loss db",
+)
+@click.argument("role")
+@click.option("--yes", is_flag=True, help="Really do it.")
+@with_options
+def accept_loss(role: str, yes: bool, options: Options) -> int:
+    """Let ROLE start on this node, although its half of the mirror may lack confirmed writes.
+
+    Do this only if the node with the current copy will not return in time, and switch that node off first.
+    If it does return, its copy is overwritten. Without --yes this only says what would be lost.
+    """
+    with open_invocation("service accept-loss", options) as invocation:
+        check_role(role)
+        inspection.check_systemd(as_root=True)
+        tie = tie_of_role(role)
+        resource = mirrors.resource_of(tie.definition()) if tie else None
+        if resource is None:
+            raise BadInput(
+                f"{role} has no mirrored disk with --fence disk on this node",
+                hint="run this on the node whose copy shall count. `polity service list` shows the roles",
+            )
+        session = invocation.connect()
+        node = session.node
+        data = {"role": role, "node": node}
+        loss = mirrors.find_loss(session, role, resource, invocation.deadline)
+        if loss is None:
+            return invocation.report(
+                Answer({"outcome": "not_stale", **data}, f"the copy on {node} can start")
+            )
+        if not yes:
+            raise BadInput(
+                f"nothing was done: a start on {node} loses {loss.text}, for good",
+                hint="bring the other node back if you can. Otherwise switch it off, and only then add --yes",
+            )
+        loss.accept(session)
+        text = f"{role} can start on {node}, without {loss.text}"
+        return invocation.report(Answer({"outcome": "accepted", **data}, text))

@@ -1,0 +1,256 @@
+"""`polity service add`."""
+
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import nullcontext, suppress
+from typing import Any
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import (
+    Command,
+    Location,
+    Options,
+    Seconds,
+    above_zero,
+    json_option,
+    with_location,
+)
+from polity_cli.cli.services.options import dry_run_option, with_tie
+from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.config.environment import variable
+from polity_cli.config.paths import expanded
+from polity_cli.errors import NoQuorum, NotFounded, SerfError
+from polity_cli.run.job import Job
+from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import Changes
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.guards import inspection, layout, neighbours
+from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
+from polity_cli.units.setup.outcome import Outcome, await_outcome
+from polity_cli.units.setup.pause_risk import advice_on_pauses
+from polity_cli.units.setup.plan import Plan, Way, plan_for
+from polity_cli.units.setup.stop_times import stop_times
+from polity_cli.units.supervisor.adoption import Adoption
+from polity_cli.units.tie import Line, Tie, unit_named
+
+_VARIABLES = Location(
+    "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"
+)
+_PATHS = ("rpc_auth_file", "state_dir", "config")
+
+
+@click.command(
+    cls=Command,
+    short_help="Run units and addresses only while this node holds their role.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={
+        3: "no: the line needs a restart, and the service is pinned",
+        8: "no systemd, not root, no usable fence, or a member does not start",
+    },
+    example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
+)
+@with_tie
+@click.option(
+    "--drop",
+    metavar="UNIT",
+    multiple=True,
+    help="A member that this line leaves out on purpose. It is stopped and untied. May be repeated.",
+)
+@click.option(
+    "--timeout",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=DEFAULT_TIMEOUT_S,
+    show_default=True,
+    callback=above_zero,
+    help="How long to wait for the voters, and for the start. A slower start goes on.",
+)
+@dry_run_option
+@json_option
+@with_location
+def add(
+    job: Job,
+    definition: Definition,
+    drop: tuple[str, ...],
+    timeout: float,
+    dry_run: bool,
+    as_json: bool,
+    location: Location,
+) -> int:
+    """Run services and mounts only while this node holds their role. Give the same line on each node.
+
+    The units start in the order given, and stop in reverse. If one fails, or is stopped on the holder, the
+    role moves on; a restart keeps the role. The next node starts once this node has seen that all members are
+    gone. Name a shared disk as a member, or nothing keeps two nodes from mounting it:
+
+    \b
+      polity service add srv-data.mount postgresql@15-main --fence disk
+
+    This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
+    after each boot. On a node without the role, starting a UNIT does nothing. Its sockets, and units with
+    BindsTo= and After= on it, move with it.
+
+    Units that run already keep running, unless another node has the role: so begin on the node where they
+    run. A second `add` replaces all options. Checks, times, the lease and addresses change without a stop. If
+    a change needs a restart, the command says so, also with --dry-run. Where the service is up, a new
+    --health-cmd runs once, and the line is refused if it fails. So give a new check to the holder first.
+
+    A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
+    hangs, or the end of what a Type=oneshot unit has started, except a container. Never use
+    `systemctl freeze` on polity-service@NAME: that also freezes the command that kills the services.
+    """
+    with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        dropped = [unit_named(name) for name in drop]
+        return invocation.report(_carry_out(invocation, job, definition, dropped, dry_run=dry_run))
+
+
+def _carry_out(
+    invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
+) -> Answer:
+    """Tie the members, or show what that would do. Raises PolityError."""
+    invocation.interruption.end_at_once()
+    inspection.check_systemd(as_root=not dry_run)
+    state_dir = invocation.settings.state_dir
+    with nullcontext() if dry_run else layout.changing():
+        tie, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
+        job = job._replace(role=definition.role)
+        line = Line.for_add(own_program(), job, definition, lasting_location(invocation.options.location))
+        _warn(definition, states, line.options)
+        session = _checked_session(invocation, tie, definition, is_optional=dry_run)
+        if not dry_run:
+            uninstall.settle(tie, definition)
+            states = inspection.look(definition.units)
+        plan = plan_for(tie, line.command, states, lambda: Adoption(job).obstacle(session) if session else "")
+        if session is not None and not dry_run and health_trial.is_due(tie, line, plan):
+            for warning in health_trial.run(session, tie, job, definition, plan):
+                terminal.say(f"warning: {warning}")
+        invocation.close()
+        changes = layout.plan(tie, layout.wanted_files(tie, line.command))
+        data = {
+            **facts_of(definition),
+            "role": job.role,
+            "files": changes.paths,
+            "interrupts": plan.interrupts,
+            "adopts": plan.way is Way.ADOPT,
+            "holds": plan.holds,
+        }
+        note = "\n".join(stop_times(tie, definition, job.bounds, states))
+        if dry_run or session is None:
+            return preview(data, changes, _effects(plan, tie, definition, "would"))._replace(note=note)
+        if plan.running or plan.cause:
+            for effect in _effects(plan, tie, definition, "polity will"):
+                terminal.say(effect)
+        known = rivals.members_so_far(tie, definition.role)
+        had_disk_fence = tie.definition().fence == Fence.DISK
+        install.add(tie, definition, changes, plan)
+        if definition.fence != Fence.DISK:
+            _leave_disk_fence(line, definition, had_fence=had_disk_fence)
+    for path in changes.written:
+        terminal.say(f"wrote {path}")
+    deadline = Deadline(invocation.options.timeout)
+    outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
+    if outcome is Outcome.RUNNING and rivals.has_new_exclusive(definition, known):
+        invocation.restart_clock()
+        with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
+            rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
+    if plan.way is Way.ADOPT and outcome is Outcome.STANDING_BY:
+        data |= {"interrupts": True, "adopts": False}
+        stopped = ", ".join(plan.running)
+        terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
+    if invocation.options.as_json:
+        for sentence in note.splitlines():
+            terminal.say(sentence)
+    return Answer({"outcome": outcome, **data}, text, note=note)
+
+
+def _leave_disk_fence(line: Line, definition: Definition, *, had_fence: bool) -> None:
+    if news := disk_fence.leave(line, definition, had_fence=had_fence):
+        terminal.say(news)
+
+
+def _warn(definition: Definition, states: dict[str, State], options: list[str]) -> None:
+    for state in states.values():
+        for caveat in inspection.caveats(definition, state):
+            terminal.say(f"warning: {caveat}")
+    what_stays = neighbours.advice_on_what_stays(definition, states, options)
+    for problem, hint in (*what_stays, *advice_on_pauses(definition)):
+        terminal.say(f"warning: {problem}")
+        terminal.say(f"  {hint}")
+
+
+def _checked_session(
+    invocation: Invocation, tie: Tie, definition: Definition, *, is_optional: bool
+) -> Session | None:
+    """Ask the other nodes about this line. A dry run also works without them, and then gets None."""
+    try:
+        session = invocation.connect()
+        timeout_s = invocation.options.timeout
+        warnings = admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s)
+    except (SerfError, NoQuorum, NotFounded) as error:
+        if not is_optional:
+            raise
+        terminal.say(f"warning: the other nodes were not asked: {error}")
+        return None
+    for warning in warnings:
+        terminal.say(f"warning: {warning}")
+    return session
+
+
+def _effects(plan: Plan, tie: Tie, definition: Definition, will: str) -> list[str]:
+    """Say what the plan does to running work."""
+    running = ", ".join(plan.running)
+    if plan.way is Way.KEEP:
+        return []
+    if plan.way is Way.ADOPT:
+        return [f"{will} adopt {running} without a restart"]
+    if plan.way is Way.RELOAD and plan.holds:
+        if plan.cause:
+            return [f"{will} restart {definition.text}, because {plan.cause}"]
+        return [f"{will} change the line without a restart"]
+    lines = []
+    if running:
+        lines.append(f"{will} stop {running} on this node, because {plan.cause or 'it only stands by'}")
+    if plan.way is Way.START:
+        lines.append(f"{will} enable and start {tie.supervisor}")
+    elif plan.cause and not plan.holds:
+        lines.append(
+            f"on the holder of {definition.role}, this line needs a restart if {plan.cause} there too"
+        )
+    return lines
+
+
+def facts_of(definition: Definition) -> dict[str, Any]:
+    """Return the keys of JSON that name the members."""
+    units = definition.services or definition.mounts
+    return {"unit": units[-1] if units else "", "members": list(definition.members)}
+
+
+def own_program() -> list[str]:
+    """Return the words with which a unit starts this installation of polity."""
+    script = os.path.abspath(sys.argv[0])
+    return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
+
+
+def lasting_location(location: Location) -> dict[str, str]:
+    """Return the location for a unit, which gets neither the environment nor the folder of `add`."""
+    values = {}
+    for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
+        if value := given or variable(os.environ, str(name_of_variable)):
+            values[name] = os.path.abspath(expanded(value)) if name in _PATHS else value
+    return values
+
+
+def preview(data: dict[str, Any], changes: Changes, then: list[str]) -> Answer:
+    """Return the answer of --dry-run: the changes to files, and `then` the other effects."""
+    lines = []
+    for path, text in changes.written.items():
+        lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]
+    lines += [f"would delete {path}" for path in changes.deleted]
+    return Answer({"outcome": "dry_run", **data}, "\n".join([*lines, *then]))

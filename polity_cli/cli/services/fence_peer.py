@@ -1,0 +1,40 @@
+"""`polity service fence-peer`, which DRBD runs. Its name stands in users' files, so it stays."""
+
+import os
+import syslog
+from contextlib import closing
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.options import Location
+from polity_cli.client.client import Client
+from polity_cli.units.storage.mirror import handler
+from polity_cli.units.storage.mirror.handler import Note
+from polity_cli.units.tie import Line, tie_of_role
+
+_PEER_IS_OUTDATED = 4
+_REFUSED = 1
+
+
+@click.command(hidden=True)
+def fence_peer() -> int:
+    """Exit with 4 if this half of $DRBD_RESOURCE may work without its peer, and else with 1."""
+    resource = os.environ.get("DRBD_RESOURCE", "")
+    try:
+        refusal = _answer(resource)
+    except Exception as error:  # noqa: BLE001 - DRBD would take polity's exit codes 3 to 7 for an answer
+        refusal = f"{type(error).__name__}: {error}"
+    text = f"{resource} must not work alone: {refusal}" if refusal else f"{resource} works without its peer"
+    syslog.syslog(syslog.LOG_WARNING, text)
+    terminal.say(text)
+    return _REFUSED if refusal else _PEER_IS_OUTDATED
+
+
+def _answer(resource: str) -> str:
+    note = Note.load(resource)
+    tie = tie_of_role(note.role)
+    line = Line.of(tie.command() if tie else [])
+    location = Location(*(line.value(name.replace("_", "-")) for name in Location._fields))
+    with closing(Client(location.settings())) as client:
+        return handler.answer(client, note if tie else note._replace(role=""))

@@ -1,0 +1,141 @@
+"""`polity service list`."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.cli.common.terminal import columns, printable
+from polity_cli.client.drains import is_drained, seems_drained
+from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.session import Session
+from polity_cli.client.work_locks import blocking_node
+from polity_cli.consensus.uses import Kind
+from polity_cli.errors import PolityError
+from polity_cli.run.spread import is_home
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.units.definition import Fence
+from polity_cli.units.tie import Tie
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
+
+_HEAD = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
+
+
+class _Entry(NamedTuple):
+    """A service on one node."""
+
+    node: str
+    work: WorkReport
+    why_unfit: str
+
+
+@click.command(
+    "list",
+    cls=Command,
+    short_help="Show what is tied to which role, on all nodes.",
+    exits=(2, 7, 8, 130),
+    example="polity service list",
+)
+@with_options
+def list_services(options: Options) -> int:
+    """Show the services of each node: their roles, members, lease and fence, and what they do there now.
+
+    Each node answers for itself, so this needs no quorum. Services of `polity run` and of Python programs are
+    listed while their processes run. Nodes that send no report are named.
+    """
+    with open_invocation("service list", options) as invocation:
+        session = invocation.connect()
+        reports = read_reports(session, deadline=invocation.deadline)
+        entries = _entries(reports, session.node)
+        members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
+        silent = sorted(node for node in members if node not in reports)
+        rows = [_row(entry, _remark(session, entry, invocation.deadline)) for entry in entries]
+        lines = columns([_HEAD, *rows]) if rows else ["No service is known; `polity service add` sets one up"]
+        if silent:
+            lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
+        data = {"services": [_data(entry) for entry in entries], "silent": silent}
+        return invocation.report(Answer(data, "\n".join(lines)))
+
+
+def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_Entry]:
+    entries = [
+        _Entry(node, work, why_unfit(report, work))
+        for node, report in reports.items()
+        for work in report.work
+        if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
+    ]
+    reported_here = {entry.work.role for entry in entries if entry.node == own_node}
+    entries += [_Entry(own_node, work, "") for work in _own_ties() if work.role not in reported_here]
+    return sorted(entries, key=lambda entry: (entry.work.role, entry.node))
+
+
+def _own_ties() -> list[WorkReport]:
+    """Read this node's ties from their files. A supervisor reports nothing beside a hook, or if it is old."""
+    try:
+        definitions = [tie.definition() for tie in Tie.all()]
+    except (PolityError, OSError):
+        return []
+    return [
+        WorkReport(tied.role, origin=Origin.TIE, members=tied.members, fence=tied.fence or Fence.NONE)
+        for tied in definitions
+    ]
+
+
+def _remark(session: Session, entry: _Entry, deadline: Deadline) -> str:
+    """Return what holds the work back although the node's report does not say so, or ""."""
+    node, work, _ = entry
+    if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
+        return f" (waits for the work on {other} to stop)"
+    with suppress(PolityError):
+        if seems_drained(session, node) and is_drained(session, node, deadline.within(ANSWER_S)):
+            return " (the node is drained)"
+    return ""
+
+
+def _row(entry: _Entry, remark: str) -> tuple[str, ...]:
+    node, work, why = entry
+    state = _state(entry)
+    if is_home(node, work.prefer):
+        state += " (home)"
+    state += remark
+    if why:
+        state += f": {why}"
+    members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")
+    lease = f"{work.lease_s} s" if work.lease_s else "?"
+    return work.role, node, lease, work.fence or "-", members, state
+
+
+def _state(entry: _Entry) -> str:
+    phase = entry.work.phase
+    if entry.work.without_mount:
+        return "without its mount, pinned" if entry.work.is_pinned else "without its mount"
+    if entry.work.is_down:
+        return "stopped, pinned" if entry.work.is_pinned else "stopped for a job"
+    if entry.work.is_pinned:
+        return "up, pinned" if phase == Phase.UP else "not up, pinned"
+    if phase == Phase.STANDBY and entry.why_unfit:
+        return Phase.UNFIT
+    if phase == Phase.ENDED:
+        return "not running"
+    return phase or "not known"
+
+
+def _data(entry: _Entry) -> dict[str, object]:
+    node, work, why = entry
+    return {
+        "role": work.role,
+        "node": node,
+        "origin": work.origin,
+        "members": work.members,
+        "lease": work.lease_s or None,
+        "fence": work.fence or None,
+        "prefer": work.prefer or None,
+        "phase": Phase.STOPPED if work.is_down and not work.without_mount else work.phase or None,
+        "unfit": why,
+    }

@@ -1,0 +1,116 @@
+"""The options of a tie, which `polity service add` stores and its supervisor reads again."""
+
+from functools import wraps
+from typing import Any
+
+import click
+
+from polity_cli.cli.common.options import (
+    Function,
+    Seconds,
+    SecondsRange,
+    above_zero,
+    add_options,
+    max_option,
+)
+from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
+from polity_cli.client.seats import check_seats
+from polity_cli.run.job import Bounds, Job
+from polity_cli.system.clock import DAY_S
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence
+from polity_cli.units.members.addresses import distinct
+from polity_cli.units.setup import admission
+from polity_cli.units.tie import HEALTH_OPTIONS, unit_named
+
+_LEASE_S = 10
+"""The shortest lease that hooks can renew."""
+_MOST_RESTARTS = 100
+"""Restarts have no pause between them, so a broken service must soon move."""
+
+dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
+
+
+def with_tie(function: Function) -> Function:
+    """Add the members and the options of a tie, passed as `job` and `definition`. The role may be empty."""
+
+    @wraps(function)
+    def wrapped(
+        *, unit: tuple[str, ...], ip: tuple[str, ...], role: str | None, lease: int, seats: int, **given: Any
+    ) -> Any:
+        health = health_of(*(given.pop(name) for name in HEALTH_OPTIONS))
+        if role is not None:
+            check_seats(role, seats)
+        definition = Definition(
+            role=role or "",
+            addresses=distinct(ip),
+            units=tuple(map(unit_named, unit)),
+            fence=given.pop("fence"),
+            stop_timeout_s=given.pop("stop_timeout"),
+            restarts=given.pop("restarts") or None,
+            interfaces=given.pop("interface"),
+            prefer=given.pop("prefer"),
+        )
+        admission.check_line(definition, lease, seats)
+        job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
+        job = job._replace(seats=seats, unit=definition.text, prefer=definition.prefer or "")
+        return function(job=job, definition=definition, **given)
+
+    return add_options(
+        wrapped,
+        click.argument("unit", nargs=-1, metavar="[UNIT]..."),
+        click.option(
+            "--role", metavar="ROLE", help="The role [the name of the last service, without .service]."
+        ),
+        click.option(
+            "--ip",
+            metavar="ADDRESS[/PREFIX]",
+            multiple=True,
+            help="A floating IPv4 or IPv6 address, set before the units start. May be repeated.",
+        ),
+        click.option(
+            "--interface",
+            metavar="CARD",
+            multiple=True,
+            help="The network card of all addresses; or repeat it for each --ip, in the same order "
+            "[the card that has the address's subnet].",
+        ),
+        click.option(
+            "--fence",
+            type=click.Choice([*map(str, Fence)]),
+            help="What lets another node start while the holder is silent: a disk that refuses the holder, "
+            "a reset by its watchdog device, a person's word, or just the end of the lease "
+            "[none; a mount needs a choice].",
+        ),
+        click.option(
+            "--stop-timeout",
+            type=Seconds(),
+            metavar="SECONDS",
+            callback=above_zero,
+            help="How long a stop may take before KILL, with a quorum [each unit's TimeoutStopSec=].",
+        ),
+        click.option(
+            "--restarts",
+            type=click.IntRange(0, _MOST_RESTARTS),
+            metavar="N",
+            help="Start a service that has crashed again on its node, up to N times in ten minutes, before "
+            "the role moves. Mounts and addresses stay meanwhile [0].",
+        ),
+        click.option(
+            "--prefer",
+            metavar="NODE",
+            help="The service's home: the first of its standbys. Only `polity rebalance` moves a running "
+            "service there.",
+        ),
+        click.option(
+            "--lease",
+            type=SecondsRange(SHORTEST_LEASE_S - 1, DAY_S),
+            metavar="SECONDS",
+            default=_LEASE_S,
+            show_default=True,
+            callback=whole_seconds,
+            help="The time after which another node takes over if this node dies. With --fence watchdog "
+            "that takes about 4 s more.",
+        ),
+        max_option,
+        health_options("the members", "and give the role back"),
+    )

@@ -1,0 +1,68 @@
+"""`polity service reload`."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, json_option
+from polity_cli.errors import StillWorking
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import reloading
+from polity_cli.units.setup.reloading import Reloaded, Result
+
+
+@click.command(
+    "reload",
+    cls=Command,
+    short_help="Let this node's supervisors take up new code, under their running work.",
+    exits=(2, 3, 8, 130),
+    meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
+    example="polity service reload",
+)
+@click.argument("role", required=False)
+@json_option
+def reload_services(role: str | None, as_json: bool) -> int:
+    """Replace the supervisor of each service on this node, or that of ROLE, by the installed version.
+
+    No service stops or moves. Each supervisor tries the new program first, and keeps working if that fails. A
+    holder needs a quorum or a pin for this. `systemctl reload polity-service@NAME` does the same for one
+    supervisor.
+
+    A supervisor that is too old to replace itself is restarted if it only stands by, unless you give ROLE.
+    """
+    with open_invocation("service reload", Options(as_json=as_json)) as invocation:
+        invocation.interruption.end_at_once()
+        inspection.check_systemd(as_root=True)
+        if role is None:
+            return invocation.report(answer_of(list(reloading.reload_all())))
+        return invocation.report(answer_of([reloading.reload_one(reloading.tie_named(role))]))
+
+
+def answer_of(done: list[Reloaded]) -> Answer:
+    """Say which supervisors run the installed version, and why the others do not."""
+    rows = []
+    lines = []
+    problems = []
+    for tie, result, why in done:
+        role = tie.definition().role
+        rows.append({"role": role, "result": result, "why": why})
+        if result is Result.REPLACED:
+            lines.append(f"the supervisor of {role} runs the installed version")
+        elif result is Result.NOT_RUNNING:
+            lines.append(f"the supervisor of {role} does not run")
+        if why:
+            problems.append(f"the supervisor of {role} was not replaced: {why}")
+    text = "\n".join(lines)
+    if not problems:
+        return Answer({"outcome": "reloaded", "supervisors": rows}, text or "no supervisor runs on this node")
+    error = StillWorking("; ".join(problems), hint=_hint_after(done))
+    return Answer({"outcome": "incomplete", "supervisors": rows}, text, error=error)
+
+
+def _hint_after(done: list[Reloaded]) -> str:
+    if any(reloaded.result is Result.TOO_OLD for reloaded in done):
+        return (
+            "nothing was stopped. Once this node only stands by, as during its next drain, run "
+            "`polity service reload` again"
+        )
+    return "correct that, and run `polity service reload` again"

@@ -1,0 +1,103 @@
+"""`polity service remove`."""
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import Command, Location, Options, json_option
+from polity_cli.cli.common.retirement import retire
+from polity_cli.cli.services import add as service_add
+from polity_cli.cli.services.options import dry_run_option
+from polity_cli.consensus.shell import shell_word
+from polity_cli.jobs.definition import options_in
+from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.guards import inspection, layout
+from polity_cli.units.setup import disk_fence, uninstall
+from polity_cli.units.setup.supervisor_state import state_of
+
+
+@click.command(
+    cls=Command,
+    short_help="Stop the members of a role on this node, and untie them.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={3: "no: the service is pinned", 8: "no systemd, not root, or a member cannot be stopped"},
+    example="polity service remove nginx",
+)
+@click.argument("unit")
+@click.option(
+    "--keep-running",
+    is_flag=True,
+    help="Leave the members running, as ordinary units. Only on the last node that has the service.",
+)
+@dry_run_option
+@json_option
+def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
+    """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
+
+    UNIT is any member, or the role; all members go. They stay stopped. If one is enabled, the next boot
+    starts it with the mounts that it needs, whichever node holds the role.
+
+    If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
+    """
+    with open_invocation("service remove", Options(as_json=as_json)) as invocation:
+        invocation.interruption.end_at_once()
+        uninstall.find(unit, as_root=not dry_run)  # its errors say more than that of the lock
+        with nullcontext() if dry_run else layout.changing():
+            answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
+        return invocation.report(answer)
+
+
+def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
+    """Untie the members, or show what that would do. Raises PolityError."""
+    target, name = uninstall.find(name, as_root=not dry_run)
+    if target is None:
+        untied = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
+        return Answer(untied, f"{name} has no role here")
+    definition = target.definition
+    options = options_in(target.line.options)
+    changes = layout.plan(target.tie, {})
+    data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
+    state_of(target.tie).check_unpinned()
+    if keeps_running:
+        uninstall.check_can_let_go(target)
+        invocation.settings = Location(*map(options.get, Location._fields)).settings()
+        invocation.restart_clock()
+        uninstall.check_last_node(invocation.connect(), definition.role, invocation.deadline)
+        invocation.close()
+    if dry_run:
+        state = "running" if keeps_running else "stopped"
+        return service_add.preview(data, changes, [f"would leave {definition.text} {state}"])
+    uninstall.remove(target, keeps_running=keeps_running)
+    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(definition))
+    if options:  # otherwise only drop-ins were left, and the role is a guess
+        if not uninstall.free_locks(target):
+            unblock = f"polity service unblock {shell_word(definition.role)}"
+            sentences.insert(1, f"The voters may not know that, and wait for this node: see `{unblock}`.")
+        data["retired"], sentence = retire(invocation, definition.role, options)
+        sentences.append(sentence)
+        if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
+            sentences.append(news)
+    uninstall.delete_tombstone(target.tie)
+    return Answer({"outcome": "removed", **data}, " ".join(sentences))
+
+
+def _after_letting_go(definition: Definition) -> Iterator[str]:
+    yield f"{definition.text} keeps running, and has no role any more."
+    states = inspection.find(definition.units)
+    disabled = [unit for unit, state in states.items() if state["UnitFileState"] != "enabled"]
+    if lost := [*definition.addresses, *disabled]:
+        yield f"After the next boot, polity will not bring back {', '.join(lost)}."
+
+
+def _after_stop(definition: Definition) -> Iterator[str]:
+    yield f"{definition.text} is stopped, and has no role on this node any more."
+    for unit, state in inspection.find(definition.units).items():
+        if state["UnitFileState"] == "enabled":
+            yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
+            yield f"To prevent that: `systemctl disable {shell_word(unit)}`."
+    for unit in definition.mounts:
+        yield f"Any unit that needs {unit} now mounts it, even if another node has the disk."
+        yield "To prevent that, remove the mount from /etc/fstab, or delete its unit."

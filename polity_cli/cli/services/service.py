@@ -1,0 +1,46 @@
+"""The group of the commands of `polity service`."""
+
+from importlib import import_module
+
+import click
+
+from polity_cli.cli.common.options import CommandGroup
+from polity_cli.cli.group import GuessingGroup
+
+_FUNCTIONS = {
+    "accept-loss": ("accept_loss", "accept_loss"),
+    "add": ("add", "add"),
+    "fence-peer": ("fence_peer", "fence_peer"),
+    "list": ("listing", "list_services"),
+    "reload": ("reload", "reload_services"),
+    "remove": ("remove", "remove"),
+    "supervise": ("supervise", "supervise"),
+    "test-fence": ("test_fence", "try_fence"),
+    "unblock": ("unblock", "unblock"),
+}
+"""The module and the function of each command."""
+
+
+class _LazyCommands(GuessingGroup, CommandGroup):
+    """Imports only the command that runs. Each service has a supervisor, which would keep all in memory."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(_FUNCTIONS)
+
+    def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
+        if name not in _FUNCTIONS:
+            return None
+        module, function = _FUNCTIONS[name]
+        command: click.Command = getattr(import_module(f"polity_cli.cli.services.{module}"), function)
+        return command
+
+
+@click.group(
+    cls=_LazyCommands,
+    short_help="Tie services, mounts and addresses to a role.",
+    exits=(2,),
+    example="polity service add nginx",
+    no_args_is_help=False,
+)
+def service() -> None:
+    """Tie services, mounts and addresses to a role, so that they are on one node."""

@@ -1,0 +1,74 @@
+"""`polity service test-fence`."""
+
+import os
+from typing import NoReturn
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import Command, Location, Options, with_location
+from polity_cli.errors import BadInput, ElectionAborted, Unfit
+from polity_cli.units.definition import Fence
+from polity_cli.units.guards import inspection
+from polity_cli.units.setup import disk_fence, fence_trial
+from polity_cli.units.tie import Tie
+
+
+@click.command(
+    "test-fence",
+    cls=Command,
+    short_help="See that the disk refuses this standby, or that the watchdog resets this drained node.",
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={3: "no: the node is no standby, or is not drained", 8: "the fence does not work"},
+    example="polity service test-fence",
+)
+@click.option(
+    "--fence",
+    type=click.Choice([str(Fence.DISK), str(Fence.WATCHDOG)]),
+    help="The fence to try [the one that this node uses, or else watchdog].",
+)
+@click.option("--yes", is_flag=True, help="Do not ask before a reset.")
+@with_location
+def try_fence(fence: str | None, yes: bool, location: Location) -> int:
+    """Try a fence of this node.
+
+    For --fence disk, run this on a standby while another node holds the role. It shows that the disk refuses
+    this node. No data changes, even if the fence does not work.
+
+    For --fence watchdog, drain the node first. This arms the device, and stops feeding it. If the fence
+    works, the machine resets within seconds, without a shutdown, and this command never returns. Otherwise it
+    disarms the device, and says so. Run `polity undrain` afterwards.
+    """
+    with open_invocation("service test-fence", Options(location=location)) as invocation:
+        inspection.check_systemd(as_root=True)
+        if (fence or _fence_in_use()) == Fence.WATCHDOG:
+            _try_watchdog(invocation, is_confirmed=yes)
+        invocation.interruption.end_at_once()
+        seen = disk_fence.prove_refusal(invocation.connect().node)
+        return invocation.report(Answer({}, "\n".join(seen)))
+
+
+def _fence_in_use() -> Fence:
+    fences = {tie.definition().fence for tie in Tie.all()}
+    if {Fence.DISK, Fence.WATCHDOG} <= fences:
+        raise BadInput("this node uses two fences", hint="choose one by --fence; disk is harmless to try")
+    return Fence.DISK if Fence.DISK in fences else Fence.WATCHDOG
+
+
+def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
+    question = "This resets the machine at once, with all that runs on it. Go on?"
+    if not (is_confirmed or (os.isatty(0) and click.confirm(question, err=True))):
+        raise BadInput("nothing was tried", hint="if this machine may be reset now, confirm or add --yes")
+    invocation.restart_clock()
+    fence_trial.check_node_is_spare(invocation.connect(), invocation.deadline)
+    device = fence_trial.open_device()
+    terminal.say(f"{device.candidate} should reset this machine in {device.timeout_s} s")
+    fence_trial.starve(device, invocation.interruption)
+    if invocation.interruption.is_set():
+        raise ElectionAborted("interrupted; the device is disarmed", may_take_effect=False)
+    raise Unfit(
+        f"{device.candidate} did not reset the machine within {fence_trial.limit_s(device)} s",
+        hint="it is no fence. Choose another device by watchdog_device in polity.toml, or use --fence manual",
+    )

@@ -1,0 +1,1 @@
+"""The commands that set up a node, run its agent, or show a cluster as a demo."""

@@ -1,0 +1,118 @@
+"""`polity init`."""
+
+import sys
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, from_home
+from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
+from polity_cli.client.records import JOIN_HINT
+from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.consensus.shell import shell_line
+from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.setup import first_run
+from polity_cli.setup.admission import current_keys
+from polity_cli.setup.files import plan_changes
+from polity_cli.setup.keys import new_key, read_keys
+from polity_cli.setup.machine import LocalMachine
+from polity_cli.setup.node import NodeSetup, decide_node
+from polity_cli.transport.serf_queries import expect_tag
+
+_DEFAULT_VOTERS = 3
+_NO_KEY = "This Serf has no key, so every host that reaches its port can vote: set encrypt_key on all nodes."
+
+
+@click.command(
+    cls=Command,
+    short_help="Make this machine the first node of a new cluster.",
+    exits=(2, 5, 6, 7, 8, 130),
+    example="polity init",
+)
+@click.option(
+    "--expect",
+    type=click.IntRange(1, MOST_VOTERS),
+    metavar="N",
+    help="How many voters must join before the cluster starts to work [default: 3].",
+)
+@click.option(
+    "--key-file",
+    metavar="FILE",
+    callback=from_home,
+    help="Take the cluster's key from FILE [default: a new key].",
+)
+@with_setup_options
+def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int:
+    """Make this machine the first node: create a key, write the files of Serf and polity, and start both.
+
+    The polity is founded once N voters have joined, and a minority of them may fail. An existing Serf keeps
+    its name, address and key. A second run changes only what its options say.
+    """
+    with open_invocation("init", Options(as_json=options.as_json)) as invocation:
+        if expect == 2:
+            raise BadInput(
+                "with two voters, neither may fail",
+                hint="use three. Or start with --expect 1: each voter that joins is then enrolled at once",
+            )
+        if expect == 1 and key_file:
+            raise BadInput(
+                "--expect 1 founds a polity at once, and the cluster of the --key-file may have one already",
+                hint="leave --key-file out. To bring a node back into its cluster, use `polity join ADDRESS`",
+            )
+        given = read_keys(key_file) if key_file else []
+        machine = this_machine()
+        node = decide_node(machine, options.request, None)
+        is_first_run = machine.node_file not in machine.config.sources
+        keys = _keys(machine, given, may_create=is_first_run and not machine.is_foreign)
+        if expect is None and is_first_run and not _has_plan(machine):
+            expect = _DEFAULT_VOTERS
+        if expect == 1:
+            _check_sole_voter(machine, node, is_first_run=is_first_run or first_run.is_unfinished(machine))
+        changes = plan_changes(machine, node, keys, expect=expect or 0)
+        if expect == 1 and is_first_run and not options.dry_run:
+            first_run.note_begin(machine)
+        answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
+        return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
+
+
+def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
+    """A node keeps its keys: with others it would lose its cluster."""
+    current = current_keys(machine)
+    if given and (current or machine.peers) and set(current).isdisjoint(given):
+        raise BadInput(
+            f"this node's cluster has {'another key than the --key-file' if current else 'no key'}",
+            hint="leave --key-file out; `serf keys` changes the key of a running cluster",
+        )
+    return current or given or ([new_key()] if may_create else [])
+
+
+def _has_plan(machine: LocalMachine) -> bool:
+    return any(expect_tag(machine.settings.namespace) in peer.tags for peer in machine.peers)
+
+
+def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: bool) -> None:
+    """A node that is cut off and has lost its ledger must not found a second polity.
+
+    Serf forgets nodes that have failed, so after the first run nothing shows that the node was always alone.
+    """
+    if not node.votes:
+        raise BadInput("--expect 1 makes this node the only voter", hint="leave --no-vote out")
+    is_apart = bool(machine.config.entries("retry_join")) and not machine.peers
+    if (is_apart or not is_first_run) and machine.electorate(node.name) is None:
+        raise FoundingRefused(
+            "this node was set up before, and its cluster may have a polity that the node does not see",
+            hint=JOIN_HINT,
+        )
+
+
+def _with_invitation(answer: Answer, machine: LocalMachine, node: NodeSetup, keys: list[str]) -> Answer:
+    command = shell_line(["polity", "join", node.address.short])
+    if not keys:
+        text = f"On each other node run `{command} --no-key`. {_NO_KEY}"
+    elif sys.stdout is not None and sys.stdout.isatty():
+        text = f"On each other node run `{command}`, and paste this key:\n  {keys[0]}"
+    else:  # the output may go into a log
+        file = machine.config.source_of("encrypt_key") or machine.config.text("keyring_file")
+        text = f"On each other node run `{command}`, and give it the key in {file or machine.paths.keyring}."
+    return answer._replace(text=f"{answer.text}\n{text}")

@@ -1,0 +1,215 @@
+"""What `polity init` and `polity join` share: their options, their last steps, and their answer."""
+
+import os
+from collections.abc import Callable, Iterator
+from functools import wraps
+from typing import Any, NamedTuple
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.electorate_text import size_of
+from polity_cli.cli.common.options import Function, add_options, json_option, seconds_option
+from polity_cli.config.direct import DirectSettings
+from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import Unfit
+from polity_cli.membership.advice import advice_on_voters
+from polity_cli.membership.fault_tolerance import advice
+from polity_cli.membership.voters import VoterList
+from polity_cli.setup import clone, first_run, services
+from polity_cli.setup.addresses import Address
+from polity_cli.setup.files import Changes
+from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
+from polity_cli.setup.node import NodeSetup, Request
+from polity_cli.setup.readiness import Readiness, Standing
+from polity_cli.setup.scout import serf_program
+from polity_cli.setup.start import start_node
+from polity_cli.system import precedence_units
+from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import systemctl
+
+_USUAL_VOTERS = 9
+_OPTIONS = (
+    click.option("--name", metavar="NAME", help="The node's name [default: the host name]."),
+    click.option(
+        "--address",
+        metavar="HOST[:PORT]",
+        help="Where other nodes reach this node: an address, a network card or a subnet [default: chosen by "
+        "the routes].",
+    ),
+    click.option(
+        "--agent/--hook",
+        "has_agent",
+        default=None,
+        help="Vote by the daemon `polity agent`, or by a slower handler that Serf starts for each query "
+        "[default: --agent].",
+    ),
+    click.option(
+        "--vote/--no-vote",
+        "votes",
+        default=None,
+        help="Whether this node votes. A node that does not vote can still hold roles [default: --vote].",
+    ),
+    click.option(
+        "--http",
+        "has_http",
+        is_flag=True,
+        help="Serve the status page, metrics and checks for load balancers, on port 7380.",
+    ),
+    click.option("--dry-run", is_flag=True, help="Show the files and commands, and change nothing."),
+    seconds_option("--timeout", 60, "How long to wait until the node works."),
+    json_option,
+)
+
+
+class SetupOptions(NamedTuple):
+    request: Request
+    dry_run: bool
+    timeout: float
+    as_json: bool
+
+
+def with_setup_options(function: Function) -> Callable[..., Any]:
+    """Add the options of `SetupOptions`, passed as one argument `options`."""
+
+    @wraps(function)
+    def wrapped(*, dry_run: bool, timeout: float, as_json: bool, **given: Any) -> Any:
+        request = Request(*(given.pop(name) for name in Request._fields))
+        return function(options=SetupOptions(request, dry_run, timeout, as_json), **given)
+
+    return add_options(wrapped, *_OPTIONS)
+
+
+def this_machine() -> LocalMachine:
+    """Raises Unfit unless this user can set the machine up."""
+    if os.geteuid() != 0:
+        raise Unfit(
+            "only root can set up a node",
+            hint="use sudo. To try polity as this user, on a cluster on this machine, run `polity demo`",
+        )
+    serf_program()
+    return inspect_machine(Paths())
+
+
+def set_up(
+    machine: LocalMachine,
+    node: NodeSetup,
+    changes: Changes,
+    options: SetupOptions,
+    seed: Address | None = None,
+    *,
+    is_sole_voter: bool = False,
+) -> Answer:
+    """Write the files, start the services, and wait until the node works. Raises PolityError."""
+    steps = services.plan_steps(machine, node, changes)
+    commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
+    note = ". ".join(node.remarks)
+    data = {
+        "node": node.name,
+        "address": str(node.address),
+        "files": [*(file.path for file in changes.files), *precedence_units.missing()],
+        "commands": commands,
+        "by_hand": steps.by_hand,
+        "hint": note,
+    }
+    if options.dry_run:
+        lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
+        lines += [f"would write {path}" for path in precedence_units.missing()]
+        lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
+        lines += [f"would leave to you: {command}" for command in steps.by_hand]
+        text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
+        return Answer({"outcome": "dry_run", **data}, text, note=note)
+    precedence_units.install()
+    for words in steps.before:
+        systemctl(*words)
+    if original := machine.original:
+        terminal.say(f"moved the files of {original.name} to {clone.move_inherited_files(machine, original)}")
+    services.write_files(machine, changes)
+    services.claim_machine(machine, node)
+    for file in changes.files:
+        terminal.say(f"wrote {file.path}")
+    if steps.by_hand:
+        lines = ["systemd does not run these programs. Start them, and run this command again to check:"]
+        text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
+        return Answer({"outcome": "not_started", **data}, text, note=note)
+    status = terminal.StatusLine()
+    ready = Readiness(
+        changes.settings,
+        node,
+        Deadline(options.timeout),
+        lambda what: status.draw(f"waiting for {what}"),
+        is_sole_voter=is_sole_voter,
+    )
+    try:
+        standing, warnings = start_node(machine, node, changes, steps, seed, ready)
+    finally:
+        status.clear()
+    first_run.note_end(machine)
+    text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
+    note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, standing)])
+    outcome = "waiting" if standing.found is None else "ready"
+    return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
+
+
+def _preview(changes: Changes) -> Iterator[str]:
+    for file in changes.files:
+        yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
+        if not file.is_secret:
+            yield from (f"  {line}" for line in file.text.splitlines() if line and not line.startswith("#"))
+
+
+def _role(node: NodeSetup) -> str:
+    return f"{node.name} is up at {node.address.short}{'' if node.votes else ', and does not vote'}"
+
+
+def _state(standing: Standing) -> str:
+    if (found := standing.found) is not None:
+        names = ", ".join(voter.node for voter in found.electorate.voters)
+        size = size_of(found.electorate.current, answering=found.quorum + found.spare)
+        return f"The polity is ready: {names}; {size}."
+    if not standing.expected:
+        return "No voter knows a polity: wait for its voters, or in a new cluster run `polity found`."
+    return (
+        f"The polity is founded when {standing.expected} voters have joined; it has {len(standing.voters)}."
+    )
+
+
+def _ports(node: NodeSetup, changes: Changes) -> str:
+    settings = changes.settings
+    ports = [f"{node.address.port} (TCP and UDP) between all nodes"]
+    if node.has_agent and (direct := settings.direct or DirectSettings()).enabled:
+        ports.append(f"{direct.port} (TCP) between agents")
+    text = f"Ports to keep open: {', '.join(ports)}."
+    if node.has_agent and (settings.http or node.has_http):
+        page = (
+            Address(settings.http.host, settings.http.port)
+            if settings.http
+            else Address(node.address.host, HTTP_PORT)
+        )
+        text += f" The page: http://{page}/"
+    return text
+
+
+def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Iterator[str]:
+    if (found := standing.found) is None:
+        return
+    electorate = found.electorate
+    is_enrolled = any(voter.node == node.name for voter in electorate.voters)
+    if is_enrolled and not node.votes:
+        yield "This node is still enrolled: remove it from the voters with `polity voters remove`"
+    if node.votes and len(electorate.voters) > _USUAL_VOTERS:
+        yield f"More than {_USUAL_VOTERS} voters decide more slowly: join further nodes with --no-vote"
+    former = machine.config.text("node_name")
+    if former != node.name and any(voter.node == former for voter in electorate.voters):
+        yield f"The former name is still a voter: run `polity voters remove {shell_word(former)}`"
+    elif text := _advice_on_spare(found):
+        yield text
+
+
+def _advice_on_spare(found: VoterList) -> str:
+    """Say how to let more voters fail: by repairing voters, or else by another electorate."""
+    if found.spare < found.may_fail:
+        return advice_on_voters(found)
+    return advice(found.electorate)

@@ -1,0 +1,70 @@
+"""`polity serf-config`."""
+
+import json
+import os
+from contextlib import suppress
+
+import click
+
+from polity_cli.cli.common.answer import Answer, report
+from polity_cli.cli.common.options import Command, Location, with_location
+from polity_cli.config.direct import DirectSettings
+from polity_cli.config.settings import Settings
+from polity_cli.config.voter_tag import tag_obstacle
+from polity_cli.errors import PolityError
+from polity_cli.voter.serf_handlers import event_handlers
+
+
+@click.command(
+    "serf-config",
+    cls=Command,
+    short_help="Print the configuration that makes a Serf node a voter.",
+    exits=(2, 8),
+    example="polity serf-config > /etc/serf/polity.json",
+)
+@click.option("--agent", "for_agent", is_flag=True, help="For a node that runs `polity agent`: no handlers.")
+@click.option("--no-tag", is_flag=True, help="Leave out the tag, for a Serf that has a tags_file.")
+@with_location
+def serf_config(for_agent: bool, no_tag: bool, location: Location) -> int:
+    """Print the configuration that makes a node a voter, as JSON for `serf agent -config-file`.
+
+    The output sets the tag that marks voters. Unless --agent is given, it also sets the event handler that
+    votes and records which nodes leave. If polity's configuration has [roles.NAME] tables, the handler also
+    runs when nodes fail, so that it can take over roles. Serf merges this file with its other configuration
+    files. This command works without a running agent.
+
+    Serf does not start with tags beside a tags_file, or with more than 512 bytes of tags. If the running
+    Serf's configuration, or else /etc/serf, shows either case, the output has no tag, and a note says what to
+    do.
+    """
+    try:
+        answer = _configuration(location.settings(), for_agent, no_tag)
+    except PolityError:
+        # The shell has already emptied the file, and Serf does not start with an empty file.
+        with suppress(OSError):
+            if os.readlink("/proc/self/fd/1").endswith(".json"):
+                os.write(1, b"{}\n")
+        raise
+    return report(answer, as_json=False)
+
+
+def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
+    obstacle = "" if no_tag else tag_obstacle(settings)
+    config: dict[str, object] = {} if no_tag or obstacle else {"tags": {settings.namespace: "voter"}}
+    note = ""
+    if for_agent:
+        direct = settings.direct or DirectSettings()
+        if direct.enabled:
+            note = f"open TCP port {direct.port} between the voters, besides Serf's own port"
+    else:
+        if settings.rpc_auth and not settings.rpc_auth_file:
+            note = (
+                "the token in SERF_RPC_AUTH is not part of this output: set that variable for serf too, or "
+                "name a file that has the token with --rpc-auth-file"
+            )
+        config["event_handlers"] = event_handlers(settings)
+    if obstacle:
+        note = f"{note}\nthis output has no tag. {obstacle}".lstrip()
+    elif for_agent and not no_tag:  # the setting may be in a file that this process cannot find or read
+        note = f"{note}\nif Serf has a tags_file, it does not start with this output: use --no-tag".lstrip()
+    return Answer({}, json.dumps(config, indent=2), note=note)
