@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import ast
 from graphlib import TopologicalSorter
-from pathlib import Path
 
 import pytest
 
-PACKAGE = Path(__file__).parents[1] / "polity_cli"
+from tests.support.imports import PACKAGE, imports
 
 # From the top down. Packages of the same layer do not import each other.
 LAYERS = [
@@ -61,17 +60,6 @@ PURE = {
 # Above `client/`, code uses the operations of a session, and not the parts that the session is made of.
 SESSION_PARTS = {"connections", "ledger", "names", "records", "serf", "voters"}
 CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_polities", "new_serials", "remember"}
-
-
-def imports(tree):
-    """Yield the modules that the code imports anywhere: also inside functions, and for annotations."""
-    for node in ast.walk(tree):
-        match node:
-            case ast.Import(names=names):
-                yield from (name.name for name in names)
-            case ast.ImportFrom(module=str(module), names=names):
-                is_package = (PACKAGE.parent / module.replace(".", "/")).is_dir()
-                yield from (f"{module}.{name.name}" for name in names) if is_package else [module]
 
 
 def client_parts(tree):

@@ -19,7 +19,7 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from tests.simulator.cluster import founded
 from tests.transport.agents import hanging_agent
-from tests.transport.test_direct import READ
+from tests.transport.fakes import READ
 
 
 class Serf:

@@ -6,9 +6,11 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from polity_cli.devcluster import DevNode, wait_for
+from polity_cli.run.slots.cron import cron_zone
 from polity_cli.system.processes import is_running
 from tests.support.forked_commands import run_on
 
@@ -76,3 +78,9 @@ def start_of_successor(node: DevNode, role: str, path: Path) -> float:
         done = run_on(node, *words)
         assert done.returncode == 0, done.stderr
     return start_in(path)[1]
+
+
+def minutes_ago(count):
+    """The options of a run whose time came so many minutes ago."""
+    at = datetime.now(cron_zone()) - timedelta(minutes=count)
+    return "--slot", f"{at.minute} {at.hour} * * *"

@@ -7,14 +7,13 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
-from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.run.slots.cron import cron_zone
 from tests.cluster.commands import OK, founded
+from tests.cluster.runs import minutes_ago
 
 
 def started(stack, node, *words):
@@ -39,12 +38,6 @@ def result_of(run, limit_s):
     except subprocess.TimeoutExpired:
         run.send_signal(signal.SIGABRT)
         pytest.fail(f"{run.args} hangs:\n{run.communicate(timeout=20)[1]}")
-
-
-def minutes_ago(count):
-    """The options of a run whose time came so many minutes ago."""
-    at = datetime.now(cron_zone()) - timedelta(minutes=count)
-    return "--slot", f"{at.minute} {at.hour} * * *"
 
 
 @pytest.mark.slow

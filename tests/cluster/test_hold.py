@@ -13,36 +13,15 @@ from contextlib import ExitStack
 
 import pytest
 
-from polity_cli import Busy, ElectionAborted, LostElection, Polity, RoleLost, SlotTaken
+from polity_cli import Busy, ElectionAborted, LostElection, RoleLost, SlotTaken
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
-from tests.cluster.commands import founded
-
-
-@pytest.fixture
-def nodes(shared_cluster):
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
-
-
-@pytest.fixture
-def polities(nodes):
-    with ExitStack() as stack:
-        yield [stack.enter_context(connect(node)) for node in nodes.nodes]
-
-
-@pytest.fixture
-def role(request):
-    return request.node.name[-100:]
-
-
-def connect(node):
-    return Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), vote=False)
-
-
-def waiting(node, role):
-    return node.polity("who", role, "--json").stdout.partition('"waiting": ')[2].partition("]")[0]
+from tests.cluster.holds import connect, waiting
+from tests.cluster.holds import nodes as nodes
+from tests.cluster.holds import polities as polities
+from tests.cluster.holds import role as role
 
 
 def program(node, role, body):

@@ -21,13 +21,14 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run import lifecycle
 from polity_cli.run.run_locks import file_of_role
 from polity_cli.run.waiter import Waiter
-from tests.cluster import test_hold
-from tests.cluster.test_hold import connect, waiting
+from tests.cluster.holds import connect, waiting
+from tests.cluster.holds import nodes as nodes
+from tests.cluster.holds import polities as polities
+from tests.cluster.holds import role as role
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
 
-nodes, polities, role = test_hold.nodes, test_hold.polities, test_hold.role
 INTERRUPTS = int(os.environ.get("POLITY_TEST_INTERRUPTS", "100"))
 IMPORT = "import polity_cli.api\n"
 PATCH = "import gevent.monkey; gevent.monkey.patch_all()\n"

@@ -3,64 +3,22 @@
 from __future__ import annotations
 
 import re
-import shutil
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from tests.hosts.debian import commands
+from tests.hosts.debian import debian as debian
 from tests.hosts.hosts import on_all, wait_for
-from tests.hosts.machine import ROOT, Host, Site, obstacle
+from tests.hosts.machine import ROOT, Host, Site
 from tests.hosts.package import run
 from tests.hosts.page import recipe
 from tests.hosts.tutorial import follow_tutorial, steps, type_in
-from tests.netns.namespace import ENV
-from tests.support.needs import demand
 from tests.support.releases import BEFORE_PINS
 
-_CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
 _INSTALLS_S = 300
 _VERSION = "dpkg-query --show --showformat '${Version}' polity"
-
-
-def commands(page: str, heading: str, prompt: str = "# ") -> list[str]:
-    """The commands with this prompt under a heading of a page."""
-    text = "\n" + (ROOT / page).read_text(encoding="utf-8")
-    section = text.partition(f"\n{heading}\n")[2].partition("\n## ")[0]
-    return re.findall(rf"^{prompt}(.*?)(?:  +# .*)?$", section, re.MULTILINE)
-
-
-@pytest.fixture(params=["bookworm", "trixie"])
-def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Iterator[Site]:
-    """Three machines with Debian 12 or 13. /run/shared has the package, and all it needs in one file."""
-    demand(obstacle())
-    if shutil.which("mmdebstrap", path=ENV["PATH"]) is None:
-        demand("there is no `mmdebstrap` here; `scripts/setup --all` installs it")
-    tree = tmp_path / "debian"
-    try:
-        suite, *stock = request.param.split()
-        run("mmdebstrap", *_CONTENT, suite, tree)
-        shutil.copy(package, tree / "srv")
-        download, pack, *_ = commands("docs/operations.md", "## Installing")
-        run("chroot", tree, "sh", "-ec", f"cd /srv; {download}; {pack}")
-        if stock:  # further packages that a test may install
-            run(
-                "chroot",
-                tree,
-                "apt-get",
-                "install",
-                "-y",
-                "--download-only",
-                "--no-install-recommends",
-                *stock,
-            )
-        with Site(3, tree=tree) as site:
-            for file in (tree / "srv").iterdir():
-                shutil.copy(file, site.shared)
-            yield site
-    finally:
-        shutil.rmtree(tree, ignore_errors=True)
 
 
 def check_serfs_own_error(host: Host) -> None:

@@ -3,8 +3,7 @@
 import pytest
 
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_groups import SLEEPS
-from tests.hosts.test_service import UNITS, answer, install
+from tests.hosts.services import SLEEPS, UNITS, answer, install
 from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = pytest.mark.release

@@ -13,12 +13,23 @@ import pytest
 from tests.hosts import fake_watchdog
 from tests.hosts.fake_watchdog import FED
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_service import UNITS, answer, install, running, signal_polity
+from tests.hosts.services import (
+    ONESHOT,
+    SLEEPS,
+    UNITS,
+    answer,
+    install,
+    is_mounted,
+    logged,
+    logs,
+    running,
+    signal_polity,
+    wait_for_problem,
+    wait_until_standing_by,
+)
 from tests.support.releases import BEFORE_WORK_LOCKS, exported
 
 pytestmark = pytest.mark.slow
-SLEEPS = "[Service]\nExecStart=sleep infinity\n"
-ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
 # Like Docker, it keeps the container in a control group of its own.
 ENGINE = """#!/bin/sh
 test ! -e /run/engine-is-down || exit 1
@@ -70,33 +81,6 @@ def disks(site, tmp_path_factory):
             undo.callback(subprocess.run, ["/sbin/losetup", "--detach", device], check=True)
             host.install(f"{UNITS}/var-data.mount", f"[Mount]\nWhat={device}\nWhere=/var/data\nType=ext4\n")
         yield
-
-
-def logs(what):
-    return f"sh -c 'echo %H {what} >>/run/shared/%N.log'"
-
-
-def logged(site, name):
-    return (site.shared / f"{name}.log").read_text().splitlines()
-
-
-def is_mounted(host):
-    return " /var/data " in host.read("/proc/1/mountinfo")
-
-
-def wait_for_problem(site, words):
-    seen = []
-
-    def is_shown():
-        seen.append(site["db3"].run("polity status --all"))
-        return words in seen[-1].stdout
-
-    wait_for(is_shown, 60, f"the status to say: {words}", seen=lambda: seen[-1].stdout)
-    return seen[-1].returncode
-
-
-def wait_until_standing_by(host, role):
-    wait_for(lambda: host.name in (answer(host, f"who {role}").get("waiting") or ()), 60, "a standby")
 
 
 def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(site, add, disks):

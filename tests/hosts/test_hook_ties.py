@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_service import answer, install
+from tests.hosts.services import answer, install
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.release]
 

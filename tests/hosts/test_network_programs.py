@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_service import UNITS, answer
+from tests.hosts.services import UNITS, answer
 from tests.netns.namespace import ENV
 
 pytestmark = pytest.mark.release

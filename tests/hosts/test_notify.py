@@ -6,10 +6,9 @@ import time
 import pytest
 
 from tests.hosts.hosts import wait_for
-from tests.hosts.test_groups import ONESHOT
-from tests.hosts.test_service import install
+from tests.hosts.services import ONESHOT, install
 from tests.samples import reboots
-from tests.samples.test_reboot import ALL, install_work
+from tests.samples.reboot_work import ALL, install_work
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 

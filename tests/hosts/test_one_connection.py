@@ -9,8 +9,8 @@ from http.client import HTTPConnection
 
 import pytest
 
+from tests.hosts.debian import debian as debian
 from tests.hosts.hosts import on_all, wait_for
-from tests.hosts.test_debian import debian  # noqa: F401
 from tests.hosts.tutorial import steps, type_in
 
 ADDRESS = "10.0.0.100"
@@ -73,7 +73,7 @@ def reroute(site, verb):
 @pytest.mark.parametrize(
     "debian", ["bookworm serf openssl iproute2 nginx postgresql needrestart"], indirect=True
 )
-def test_no_routine_task_ends_a_connection(debian):  # noqa: F811
+def test_no_routine_task_ends_a_connection(debian):
     db1, db2, db3 = debian.hosts
     for host in debian.hosts:
         servers = "" if host is db3 else "nginx postgresql"

@@ -11,8 +11,16 @@ import pytest
 from tests.hosts import fake_watchdog
 from tests.hosts.fake_watchdog import FED
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_groups import SLEEPS, is_mounted, wait_for_problem, wait_until_standing_by
-from tests.hosts.test_service import active, answer, install, running
+from tests.hosts.services import (
+    SLEEPS,
+    active,
+    answer,
+    install,
+    is_mounted,
+    running,
+    wait_for_problem,
+    wait_until_standing_by,
+)
 from tests.support.releases import BEFORE_RECORDS, exported
 
 pytestmark = pytest.mark.slow

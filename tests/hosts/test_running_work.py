@@ -5,8 +5,19 @@ import pytest
 from tests.hosts import fake_watchdog
 from tests.hosts.fake_watchdog import FED
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_groups import SLEEPS, logged, logs, wait_for_problem, wait_until_standing_by
-from tests.hosts.test_service import UNITS, active, answer, install, running
+from tests.hosts.services import (
+    SLEEPS,
+    UNITS,
+    active,
+    answer,
+    install,
+    logged,
+    logs,
+    pid,
+    running,
+    wait_for_problem,
+    wait_until_standing_by,
+)
 from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = pytest.mark.slow
@@ -19,12 +30,6 @@ def site(new_site):
     for host in made.hosts:
         fake_watchdog.install(host)
     return made
-
-
-def pid(host, unit):
-    found = host.property(unit, "MainPID")
-    assert found != "0"
-    return found
 
 
 def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -17,11 +16,10 @@ from tests.hosts.fixtures import Sites
 from tests.hosts.floating import Witness, steady_holder
 from tests.hosts.hosts import on_all, set_up, wait_for
 from tests.hosts.machine import SAMPLES, Host, Site
+from tests.hosts.services import UNITS, active, answer, install, running, signal_polity
 from tests.support.needs import demand
-from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
-UNITS = "/etc/systemd/system"
 # It forks, ignores TERM, and forbids systemd every way of ending it.
 STUBBORN = """[Service]
 Type=forking
@@ -54,45 +52,14 @@ def site(new_site: Sites) -> Site:
     return made
 
 
-def install(site: Site, name: str, text: str) -> None:
-    for host in site.hosts:
-        host.install(shlex.quote(f"{UNITS}/{name}"), text)
-
-
 def install_debians(site: Site, name: str) -> None:
     path = Path(f"/lib/systemd/system/{name}.service")
     demand(None if path.exists() else f"there is no {name} here; `scripts/setup --all` installs it")
     on_all(site, f"cp {path} /usr/local/lib/systemd/system/; systemctl enable --now {name}")
 
 
-def answer(host: Host, words: str) -> dict[str, object]:
-    found = json.loads(host.run(f"polity {words} --json").stdout)
-    assert not mismatches(found)
-    return found
-
-
 def others(site: Site, holder: Host) -> list[Host]:
     return [host for host in site.hosts if host is not holder]
-
-
-def active(site: Site, unit: str) -> list[Host]:
-    return [host for host in site.hosts if host.is_on and host.property(unit, "ActiveState") == "active"]
-
-
-def running(site: Site, unit: str, *, not_on: Host | None = None) -> Host:
-    """Waits until the unit is active on one host, and returns that host."""
-    found: list[Host] = []
-
-    def runs() -> bool:
-        found[:] = active(site, unit)
-        return len(found) == 1 and found != [not_on]
-
-    wait_for(runs, 30, f"{unit} to run on one host", seen=lambda: str([host.name for host in found]))
-    return found[0]
-
-
-def signal_polity(name: str, unit: str) -> str:
-    return f"systemctl kill --signal={name} polity-service@{unit}"
 
 
 @pytest.fixture(scope="class")

@@ -7,9 +7,7 @@ import pytest
 
 from polity_cli.units.guards.layout import LASTING_FOLDER
 from tests.hosts.hosts import set_up
-from tests.hosts.test_groups import SLEEPS
-from tests.hosts.test_running_work import pid
-from tests.hosts.test_service import UNITS, answer, install, running
+from tests.hosts.services import SLEEPS, UNITS, answer, install, pid, running
 
 pytestmark = pytest.mark.slow
 SYSTEMCTL = """#!/bin/sh

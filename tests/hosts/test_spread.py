@@ -3,9 +3,8 @@
 import pytest
 
 from tests.hosts.hosts import set_up, wait_for
+from tests.hosts.services import UNITS, answer, wait_until_standing_by
 from tests.hosts.spreading import ROLES, add, holders, install, load, starts, take_over
-from tests.hosts.test_groups import wait_until_standing_by
-from tests.hosts.test_service import UNITS, answer
 from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]

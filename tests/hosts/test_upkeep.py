@@ -9,8 +9,7 @@ import pytest
 
 from polity_cli.units.guards.layout import LASTING_FOLDER
 from tests.hosts.hosts import set_up, wait_for
-from tests.hosts.test_groups import ONESHOT, SLEEPS, wait_for_problem
-from tests.hosts.test_service import UNITS, answer, install
+from tests.hosts.services import ONESHOT, SLEEPS, UNITS, answer, install, wait_for_problem
 from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = pytest.mark.release

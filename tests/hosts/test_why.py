@@ -5,8 +5,15 @@ import json
 import pytest
 
 from tests.hosts.hosts import KEY, install_unit, wait_for
-from tests.hosts.test_groups import ONESHOT, SLEEPS, wait_for_problem, wait_until_standing_by
-from tests.hosts.test_service import answer, install, running
+from tests.hosts.services import (
+    ONESHOT,
+    SLEEPS,
+    answer,
+    install,
+    running,
+    wait_for_problem,
+    wait_until_standing_by,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -42,3 +42,21 @@ def _is_listening(address):
     with suppress(ConnectionRefusedError), socket.create_connection(address):
         return True
     return False
+
+
+def send(address, data):
+    connection = socket.create_connection(address, timeout=5)
+    connection.sendall(data)
+    return connection
+
+
+def receive_all(connection):
+    return b"".join(iter(lambda: connection.recv(1_000_000), b"")).decode()
+
+
+def ask(address, data):
+    """Send a request, and return the status and the body of the response."""
+    with send(address, data) as connection:
+        head, _, body = receive_all(connection).partition("\r\n\r\n")
+    assert "Allow: GET, HEAD, OPTIONS" in head
+    return int(head.split()[1]), body

@@ -12,8 +12,7 @@ from polity_cli.http.hosts import Hosts
 from polity_cli.http.server import BadRequest
 from polity_cli.http.service import HttpService
 from polity_cli.reports.board import Board
-from tests.http.servers import _is_listening
-from tests.http.test_server import ask
+from tests.http.servers import _is_listening, ask
 
 BROWSER = "Connection: keep-alive\r\n"
 

@@ -15,7 +15,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.http import server
 from polity_cli.http.server import HttpResponse
-from tests.http.servers import blocking_route, running, serving
+from tests.http.servers import ask, blocking_route, receive_all, running, send, serving
 
 NOT_HTTP = "the first line is not that of an HTTP/1.1 request\n"
 
@@ -52,24 +52,6 @@ def address():
 
 def request(line, *headers):
     return "\r\n".join([f"{line} HTTP/1.1", "Host: here", "Connection: close", *headers, "", ""]).encode()
-
-
-def send(address, data):
-    connection = socket.create_connection(address, timeout=5)
-    connection.sendall(data)
-    return connection
-
-
-def receive_all(connection):
-    return b"".join(iter(lambda: connection.recv(1_000_000), b"")).decode()
-
-
-def ask(address, data):
-    """Send a request, and return the status and the body of the response."""
-    with send(address, data) as connection:
-        head, _, body = receive_all(connection).partition("\r\n\r\n")
-    assert "Allow: GET, HEAD, OPTIONS" in head
-    return int(head.split()[1]), body
 
 
 @pytest.mark.parametrize(

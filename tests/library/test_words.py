@@ -10,7 +10,7 @@ import pytest
 from polity_cli import BadInput, Polity, PolityError
 from polity_cli.client.library_words import PHRASES, reworded
 from polity_cli.devcluster import wait_for
-from tests.test_layers import PACKAGE, imports
+from tests.support.imports import PACKAGE, imports
 
 OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
 FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|same|another|one) command\b")

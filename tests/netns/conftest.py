@@ -15,10 +15,9 @@ import pytest
 
 from tests.cluster.commands import OK
 from tests.netns.namespace import obstacle
-from tests.netns.recorded_cluster import RecordedCluster
+from tests.netns.recorded_cluster import RecordedCluster, RecordedClusters
 from tests.support.needs import demand
 
-RecordedClusters = Callable[..., RecordedCluster]
 _FIELDS = pytest.StashKey[list[RecordedCluster]]()
 _SUMMARY = "attacks"
 

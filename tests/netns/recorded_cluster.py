@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from time import monotonic
 from typing import cast
 
@@ -103,3 +103,6 @@ def _views(answers: list[Answer]) -> set[tuple[str | None, int]]:
     assert all(answer.code in (0, 4) for answer in answers), describe(answers)
     assert all(isinstance(answer.data.get("term"), int) for answer in answers), describe(answers)
     return {(answer.data["holder"], answer.data["term"]) for answer in answers}
+
+
+RecordedClusters = Callable[..., RecordedCluster]

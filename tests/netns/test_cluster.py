@@ -18,9 +18,9 @@ from polity_cli.devcluster.children import Children
 from polity_cli.errors import BadInput
 from tests.netns import namespace
 from tests.netns.cluster import ROOT, NetCluster
-from tests.netns.conftest import RecordedClusters
 from tests.netns.faults import both_ways, one_way, ruleset
 from tests.netns.namespace import Namespace, obstacle
+from tests.netns.recorded_cluster import RecordedClusters
 from tests.support.needs import demand
 
 PORTS = {"n1": "v1", "n2": "v2", "n3": "v3"}

@@ -14,8 +14,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import NO_QUORUM, OK, UNFIT, UNKNOWN, Answer, describe
-from tests.netns.conftest import RecordedClusters
-from tests.netns.recorded_cluster import RecordedCluster
+from tests.netns.recorded_cluster import RecordedCluster, RecordedClusters
 
 JOBS = 3
 COMMANDS = ("elect", "elect", "elect", "recall", "recall", "who", "voters")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.cluster.commands import NO, OK, UNKNOWN, VACANT, describe
-from tests.netns.conftest import RecordedClusters
+from tests.netns.recorded_cluster import RecordedClusters
 
 ROUNDS = 4
 DECIDED = (OK, NO, VACANT)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.cluster.commands import NO, NO_QUORUM, OK, UNKNOWN, Answer, describe
-from tests.netns.conftest import RecordedClusters
-from tests.netns.recorded_cluster import RecordedCluster
+from tests.netns.recorded_cluster import RecordedCluster, RecordedClusters
 
 SPLITS = {"3|2": (5, 2), "4|3": (7, 3)}
 SHORT = ("--timeout", "2")

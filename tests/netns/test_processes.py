@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.cluster.commands import NO, NO_QUORUM, OK, SERF, UNKNOWN, VACANT, Answer, describe
-from tests.netns.conftest import RecordedClusters
-from tests.netns.recorded_cluster import RecordedCluster
+from tests.netns.recorded_cluster import RecordedCluster, RecordedClusters
 
 SHORT = ("--timeout", "2")
 OTHER_VERBS = ("pause", "kill_voter", "pause_voter")

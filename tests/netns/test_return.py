@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.cluster.commands import NO, NO_QUORUM, OK
-from tests.netns.conftest import RecordedClusters
-from tests.netns.recorded_cluster import RecordedCluster
+from tests.netns.recorded_cluster import RecordedCluster, RecordedClusters
 
 pytestmark = pytest.mark.release
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.netns.conftest import RecordedClusters
+from tests.netns.recorded_cluster import RecordedClusters
 from tests.netns.storm import storm
 
 

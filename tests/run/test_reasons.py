@@ -10,7 +10,7 @@ from polity_cli.run.reasons import Cause, Ending, ending_of, lease_over
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.work import Ended
-from tests.run.slots.test_runs import log
+from tests.run.slots.logs import log
 
 LOST = "no quorum has confirmed it for 30 s"
 

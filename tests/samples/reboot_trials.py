@@ -16,8 +16,7 @@ from tests.hosts.floating import steady_holder
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.machine import SAMPLES, Site
 from tests.netns.namespace import ENV
-from tests.samples.reboots import NOTE, drained, meanwhile, powered, wait_until_done
-from tests.samples.test_reboot import (
+from tests.samples.reboot_work import (
     ALL,
     CHECK,
     SICK_AFTER,
@@ -27,6 +26,7 @@ from tests.samples.test_reboot import (
     is_served,
     turns,
 )
+from tests.samples.reboots import NOTE, drained, meanwhile, powered, wait_until_done
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 # Ansible has no connection type for namespaces, and refuses to reboot through a local one.

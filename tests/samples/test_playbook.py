@@ -14,7 +14,7 @@ import pytest
 from tests.hosts.fixtures import Sites
 from tests.hosts.hosts import install_unit
 from tests.hosts.machine import SAMPLES, Site
-from tests.hosts.test_service import active
+from tests.hosts.services import active
 from tests.netns.namespace import ENV
 from tests.support.needs import demand
 

@@ -11,8 +11,8 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.units.tie import Line, Tie
 from polity_cli.wire.report import WorkReport, described, options_of
 from tests.setup.paper_node import paper_node
+from tests.status.evidence import ADDED, TIE, judged, node
 from tests.status.facts import NOW, held, job, service
-from tests.status.test_evidence import ADDED, TIE, judged, node
 
 WEB = "service add web --role web"
 BACKUP = "job add backup --at '0 3 * * *' --time-zone UTC"

@@ -4,27 +4,11 @@ import pytest
 
 from polity_cli.client.reports import cluster_time
 from polity_cli.run.slots.runs import Fate, SlotRun
-from polity_cli.status.judge import Voters, judge
-from polity_cli.wire.report import NodeReport, WorkReport
+from polity_cli.status.judge import Voters
+from tests.status.evidence import ADDED, DAY, TIE, UP, judged, kinds, node
 from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, ended, held, job, service
 
-DAY = 86_400
-TIE = WorkReport("web", "service", "tie", lease_s=10, members=("web.service",), fence="none", phase="standby")
-UP = TIE._replace(phase="up", seat="web", term=1)
-ADDED = WorkReport("backup", "job", "timer", line="0 3 * * *", zone="UTC", scheduled_at=NOW - 9 * DAY)
 TYPED = ADDED._replace(origin="run", called_at=SLOT_AT + 1)
-
-
-def node(*work, **facts):
-    return NodeReport("0.1.0", NOW, work=work)._replace(**facts)
-
-
-def judged(facts, *nodes, **more):
-    return judge(facts, NOW, reports={f"db{n}": it for n, it in enumerate(nodes, 1) if it}, **more)
-
-
-def kinds(work):
-    return sorted(it.kind for it in work.problems)
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ import pytest
 from polity_cli.cli.services import listing as service_list
 from polity_cli.http.metrics import _work
 from polity_cli.run.pins import Pin
+from tests.status.evidence import TIE, UP, judged, kinds, node
 from tests.status.facts import NOW, held, service
-from tests.status.test_evidence import TIE, UP, judged, kinds, node
 
 PIN = Pin("db1", "new switch", NOW - 60)
 PINNED = UP._replace(is_pinned=True)

@@ -6,8 +6,8 @@ import pytest
 
 from polity_cli.errors import SerfTimeout
 from polity_cli.transport.serf_fallback import SerfFallback
+from tests.transport.fakes import READ
 from tests.transport.serf_agent import Agent
-from tests.transport.test_direct import READ
 
 CALLS = {
     "members": lambda network: network.members(),

@@ -16,7 +16,7 @@ from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_with
 from polity_cli.units.members.addresses import Address, Cards, NoCard, addresses_of
 from polity_cli.units.setup import address_conflicts
 from tests.hosts.hosts import wait_for
-from tests.setup.test_own_address import obstacle
+from tests.hosts.machine import obstacle
 from tests.support.needs import demand
 
 NETWORK = """

@@ -8,7 +8,7 @@ from polity_cli.consensus.slot import check_slot, is_after
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.runs import slot_runs, with_missed
-from tests.run.slots.test_runs import log
+from tests.run.slots.logs import log
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from polity_cli.run import reasons, runner
 from polity_cli.run.slots.retries import has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
 from polity_cli.units.supervisor.rules import working
-from tests.run.slots.test_runs import log
+from tests.run.slots.logs import log
 
 
 @pytest.mark.parametrize(

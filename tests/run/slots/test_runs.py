@@ -6,7 +6,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import KILLED, NOT_STARTED, ended_with
@@ -20,19 +19,7 @@ from polity_cli.run.slots.runs import (
 )
 from polity_cli.run.slots.slot_user import noted, split_note, user_of
 from polity_cli.system.clock import Deadline
-
-
-def log(*ends: tuple[str, str], is_held: bool = False) -> list[HistoryEntry]:
-    """The tenures of n1 for these slots, each with the reason of its end, the newest first."""
-    found, last = [], VACANT
-    for at, (slot, reason) in enumerate(ends):
-        held = last.filled_by("n1", b"claim--1", slot)
-        last = held.emptied(b"claim--2")
-        found += [
-            entry_of(held, at * 100, is_chosen=True),
-            entry_of(last, at * 100 + 60, is_chosen=True, reason=reason),
-        ]
-    return found[::-1][is_held:]
+from tests.run.slots.logs import log
 
 
 @pytest.mark.parametrize(

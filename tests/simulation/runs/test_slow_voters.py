@@ -13,9 +13,9 @@ import pytest
 from polity_cli.client import waiters
 from polity_cli.client.beats import Beat
 from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
+from tests.simulation.runs.crowd import VOTERS, Crowd
 from tests.simulation.runs.schedule import IN_MEMORY
 from tests.simulation.runs.takeover_bugs import service
-from tests.simulation.runs.test_long_queue import VOTERS, Crowd
 from tests.simulator.faults import Route, Way
 
 SLOW_FROM_S = 8.0

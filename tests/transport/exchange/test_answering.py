@@ -9,8 +9,8 @@ from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.exchange import answering
 from polity_cli.transport.exchange.answering import VoterThread
 from polity_cli.wire import codec
+from tests.transport.exchange.messages import READ
 
-READ = codec.encode(m.Read(b"attempt1", b"polity-1", 1, "job"))
 NEWS = codec.encode(m.Announce(b"polity-1", 1, "job", ZERO, VACANT))
 
 

@@ -16,8 +16,8 @@ from polity_cli.transport.exchange.path import Path, TcpInfo
 from polity_cli.transport.exchange.silence import Silence
 from polity_cli.wire import codec
 from tests.transport.agents import FakeSerf, Voter, agents
+from tests.transport.fakes import READ, Link, Serf, answer
 from tests.transport.serf_agent import Agent
-from tests.transport.test_direct import READ, Link, Serf, answer
 
 
 @pytest.fixture

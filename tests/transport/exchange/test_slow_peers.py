@@ -18,7 +18,7 @@ from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.questions import WITHIN_S, Topic, question
 from polity_cli.wire import codec
 from tests.transport.agents import TAG, FakeSerf, agents, answers
-from tests.transport.exchange.test_answering import READ
+from tests.transport.exchange.messages import READ
 
 BEAT = codec.encode(m.Beat(b"attempt1", b"polity-1", 1, ()))
 
