@@ -153,3 +153,10 @@ def test_modules_import_each_other_in_no_circle():
 )
 def test_a_violation_is_found(package, source):
     assert len(violations(package, source)) == 1
+
+
+@pytest.mark.slow
+def test_nothing_imports_a_test_module():
+    for path in (PACKAGE.parent / "tests").rglob("*.py"):
+        names = {module.rpartition(".")[2] for module in imports(ast.parse(path.read_text()))}
+        assert not [name for name in names if name.startswith(("test_", "conftest"))], path

@@ -57,9 +57,13 @@ def test_there_are_examples() -> None:
     assert len(_examples()) > 7
 
 
-@pytest.mark.parametrize("number", range(len(_examples())))
-def test_an_example_does_what_the_page_says(number: int, cluster: DevCluster, python: Path) -> None:
-    code = _examples()[number]
+def test_the_examples_do_what_the_page_says(cluster: DevCluster, python: Path) -> None:
+    """Each example goes on where the previous one has ended."""
+    for code in _examples():
+        _check(code, cluster, python)
+
+
+def _check(code: str, cluster: DevCluster, python: Path) -> None:
     line = _PAGE.read_text(encoding="utf-8").split(code)[0].count("\n")
     done = subprocess.run(
         [python, "-I", "-W", "error::DeprecationWarning", "-c", "\n" * line + code],

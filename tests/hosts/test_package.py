@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
+from polity_cli.system import precedence_units
 from tests.hosts.machine import SAMPLES, obstacle
 from tests.hosts.package import run
 from tests.netns.namespace import ENV
@@ -83,6 +84,11 @@ def former_package(tmp_path):
 def test_the_files_have_checksums_and_the_package_sorts_above_the_snapshots(package):
     assert run("env", "-C", package.parent, "sha256sum", "--check", "SHA256SUMS").count(": OK") == 3
     run("dpkg", "--compare-versions", run("dpkg-deb", "--field", package, "Version").strip(), "gt", "0.1.0")
+
+
+def test_the_package_has_the_files_for_precedence(package):
+    contents = run("dpkg-deb", "--contents", package).split()
+    assert precedence_units.texts("./usr/lib/systemd/system").keys() <= set(contents)
 
 
 def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, tmp_path):

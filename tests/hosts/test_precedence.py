@@ -4,7 +4,6 @@ import pytest
 
 from polity_cli.system import precedence_units, systemd
 from tests.hosts.hosts import install_unit, wait_for
-from tests.hosts.package import run
 
 pytestmark = pytest.mark.slow
 UNITS = ("serf", "polity", "polity-service@web")
@@ -54,8 +53,3 @@ def test_new_and_upgraded_nodes_have_precedence_but_not_their_commands(site_of):
     assert host.property("web", "MainPID") == server
     restart(host, "polity-service@web")
     assert priority(host, "polity-service@web") == (-10, "polity.slice")
-
-
-def test_the_package_has_the_files(package):
-    contents = run("dpkg-deb", "--contents", package).split()
-    assert precedence_units.texts("./usr/lib/systemd/system").keys() <= set(contents)

@@ -1,19 +1,14 @@
 """What is told, when, and by which voter, on a simulated clock. Each planted bug must fail its test."""
 
-import inspect
-import textwrap
 from itertools import product
 
 import pytest
 
-from polity_cli.notify import all_clear, snapshot, subjects, tracker
-from polity_cli.notify.notifier import Notifier
-from polity_cli.notify.outage import OutageDetector
 from polity_cli.notify.snapshot import Retries
 from polity_cli.notify.takeovers import TakeOver
-from polity_cli.notify.tracker import Tracker
 from polity_cli.run.slots.runs import Fate, SlotRun
 from polity_cli.status.work import ScheduledJob, Service
+from tests.notify.bugs import BUGS
 from tests.notify.world import EPOCH, World, error, warning
 
 FAILED = error("failed", "backup")
@@ -296,40 +291,10 @@ def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(see
             assert f"FAIL r{number} " not in about[-1], seed
 
 
-BUGS = [
-    (subjects.subject_of, "_SAME_AS.get(problem.kind, problem.kind)", "problem.kind", "whatever_its_kind"),
-    (snapshot.is_unsettled, "ServiceState.STARTING", '""', "whatever_its_kind"),
-    (snapshot.is_unsettled, "return True", "pass", "becomes_a_block"),
-    (all_clear.may_be_hidden, "incident.needs_report", "False", "silent_node"),
-    (Tracker._moves, "self._ends_an_error(move, journal) or ", "", "whatever_its_kind"),
-    (Tracker._moves, "abs(now.at - move.at) > _RECENT_S", "False", "take_over"),
-    (Tracker._stays_suspect, "subject.startswith(Level.ERROR)", "True", "rolling_reboot"),
-    (Tracker._stays_suspect, "subject.startswith(Level.ERROR)", "False", "flicker"),
-    (Tracker._delay_s, " and self.has_had_quorum", "", "rolling_reboot"),
-    (tracker._delay_for_retries_s, "return inf", "pass", "retry_mends"),
-    (tracker._calm_s, "if returns == 0", "if True", "flapping"),
-    (Tracker.changes, "self._gone_since = {}\n        return begun", "work = Work()", "lost_quorum"),
-    (Notifier.hear, "merged(incidents)", "merged(())", "may_die"),
-    (Notifier._leader, "states[node].is_blind, ", "", "is_replaced"),
-    (Notifier.hear, "if has_recovered and", "if", "delivers_for"),
-    (Notifier.hear, "|= self._is_current", "|= False", "lost_quorum"),
-    (Notifier.hear, "self.state.is_fresh and", "False and", "rolling_reboot"),
-    (OutageDetector.changes, "has_service or ", "", "alone_tells"),
-    (OutageDetector.changes, " or not has_run_before", "", "power_cut"),
-    (OutageDetector.changes, "2 * len(fresh) > snapshot.voters", "True", "only_voter"),
-    (OutageDetector.changes, "[self.mark, ", "[", "power_cut"),
-    (Notifier.claim, " + gather_s", "", "arrive_together"),
-    (Notifier.claim, "other.leads and other.is_failing", "False", "delivers_for"),
-    (Notifier.batch, "other.is_sending for", "False for", "was_down"),
-]
-
-
-@pytest.mark.parametrize(("function", "right", "wrong", "finder"), BUGS)
-def test_a_planted_bug_is_found(monkeypatch, function, right, wrong, finder):
+@pytest.mark.slow
+@pytest.mark.parametrize(("plant", "finder"), BUGS)
+def test_a_planted_bug_is_found(monkeypatch, plant, finder):
     (test,) = (it for name, it in globals().items() if name.startswith("test_") and finder in name)
-    source, made = textwrap.dedent(inspect.getsource(function)), {}
-    assert right in source
-    exec(source.replace(right, wrong), function.__globals__, made)
-    monkeypatch.setattr(function, "__code__", made[function.__name__].__code__)
+    plant(monkeypatch)
     with pytest.raises(AssertionError):
         test()

@@ -1,15 +1,15 @@
 """What counts as proof that an attempt has failed. `tests/simulation/runs/test_retries.py` has the rest."""
 
-import inspect
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, exited_claim
-from polity_cli.run import reasons, runner
+from polity_cli.run import reasons
 from polity_cli.run.slots.retries import has_failed, progress_of
 from polity_cli.run.slots.runs import Fate, slot_runs
-from polity_cli.units.supervisor.rules import working
+from polity_cli.units.supervisor.rules import ending, working
 from tests.run.slots.logs import log
 
 
@@ -37,9 +37,11 @@ def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
     assert has_failed(run) == is_proof
 
 
-def test_the_reasons_of_a_loss_are_still_written_like_that() -> None:
-    assert "self._lose(WATCHDOG_KILLED)" in inspect.getsource(runner)
-    assert "reasons.LOCK_LOST" in inspect.getsource(working)
+def test_a_supervisor_that_loses_its_work_lock_gives_that_reason(monkeypatch) -> None:
+    """`tests/run/test_health.py` has the reason of a run that loses its watchdog."""
+    monkeypatch.setattr(ending, "stop_work", lambda state, facts, ended, *_: ended)
+    facts = Mock(leases=(Mock(lost=""), Mock(lost="it is vacant")))
+    assert working._loss_or_end(None, facts).lost == "its work lock is lost: it is vacant"
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:
