@@ -13,6 +13,7 @@ from functools import partial
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
+from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
@@ -127,6 +128,10 @@ class Session:
     def last_members(self) -> tuple[Node, ...]:
         """The nodes as the last operation saw them."""
         return self._network.last_members
+
+    def electorate_of_ledger(self) -> Electorate | None:
+        """The record that this node's voter has entered. A holder's session may ask another polity."""
+        return entered_record(self.ledger) if self.ledger else None
 
     def members(self) -> tuple[Node, ...]:
         """The nodes that Serf knows now."""

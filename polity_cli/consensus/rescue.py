@@ -118,6 +118,9 @@ def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: 
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
         claim = forgetting_claim(claim)
+    if tenure.is_pinned:  # the end of a pin could start a database in the middle of its restore
+        claim = tenure.claim
+        after = tenure.after
     # There may have been a later holder, so it is not known whether the last holder released the role.
     again = tenure._replace(term=term, claim=claim, after=after, released=False)
     return Register(ballot, ballot, again, ballot, again)

@@ -2,12 +2,14 @@
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder, Order
+from polity_cli.run.renewer import PolityReplaced
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
 
@@ -16,6 +18,7 @@ class Renewals:
     """The confirmer's threads call `wake` after each answer. The driver then calls `step`.
 
     Another tenure that the driver `tolerates` is no loss, and confirms nothing. The newest is `other_tenure`.
+    Pinned work has no deadline, so it can outlive its polity. It then obeys the node's new polity.
     """
 
     def __init__(
@@ -45,6 +48,10 @@ class Renewals:
         """Pass the queued answers to the holder, and return its order."""
         while self._answers:
             asked_s, answer = self._answers.popleft()
+            if isinstance(answer, PolityReplaced) and self.holder.is_pinned:
+                self.held = self.held._replace(electorate=answer.electorate)
+                asked_s = -inf  # that polity has no lease yet
+                answer = answer.tenure
             if isinstance(answer, PolityError) or not self._sets_aside(answer):
                 self.holder.on_answer(asked_s, answer, boottime_s())
             if isinstance(answer, Tenure) and self.held.is_held_in(answer):

@@ -6,6 +6,7 @@ from math import inf
 
 from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.run.held_role import HeldRole
@@ -20,6 +21,15 @@ _SHORTEST_LIMIT_S = 0.8
 """By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
 _LAPSED_QUERY_EVERY_S = 20.0
 """An attempt in vain takes about five queries, so a dozen lapsed roles use a seventh of what Serf carries."""
+
+
+class PolityReplaced(NoQuorum):
+    """This node now belongs to another polity, as after a rescue. That polity has `tenure` for the role."""
+
+    def __init__(self, electorate: Electorate, tenure: Tenure) -> None:
+        super().__init__("this node belongs to another polity now")
+        self.electorate = electorate
+        self.tenure = tenure
 
 
 class Renewer:
@@ -93,6 +103,7 @@ class Renewer:
             held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
         ):
             if self._has_lapsed():
+                self._check_polity(session, limit_s)
                 self._spare_serf(session)
             self._asked_s = boottime_s()
             tenure = held.confirm(session, Deadline(limit_s))
@@ -103,6 +114,15 @@ class Renewer:
 
     def _has_lapsed(self) -> bool:
         return boottime_s() > self._confirmed_s + self._held.job.bounds.grace_s
+
+    def _check_polity(self, session: Session, limit_s: float) -> None:
+        """Raise PolityReplaced, or another error, if this node has left the polity that gave it the role."""
+        electorate = session.electorate_of_ledger()
+        if electorate is None or electorate.polity == self._held.electorate.polity:
+            return
+        with self._held._replace(electorate=electorate).session(limit_s, self._stopped) as other:
+            tenure = other.tenure_of(self._held.job.role, deadline=Deadline(limit_s))
+        raise PolityReplaced(electorate, tenure)
 
     def _spare_serf(self, session: Session) -> None:
         """Keep this attempt from Serf, unless a query is due. Raises NoQuorum if there is no other way.

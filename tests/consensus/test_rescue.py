@@ -12,7 +12,7 @@ from polity_cli.consensus import rescue as rules
 from polity_cli.consensus.acceptor import receive
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, VACANT, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, PINNED, VACANT, Tenure
 from polity_cli.wire import electorate_codec
 from tests.simulator.network import Seeded
 from tests.support import strategies as some
@@ -128,3 +128,12 @@ def test_the_terms_of_roles_that_were_forgotten_jump_too() -> None:
     assert horizon.accepted(new[ELECTORATE]) == horizon.at(7, 1006)
     assert new["gone"].tenure.is_forgotten
     assert (new["gone"].tenure.term, new["old"].tenure.term) == (1004, 1006)
+
+
+@pytest.mark.parametrize("after", [PINNED + b"p123", b"vacancy!"], ids=["pin", "disk pin"])
+def test_a_pin_changes_only_its_term(after):
+    pin = Tenure(3, "n2", PINNED + b"p123", after)
+    ballot = Ballot(5, b"p")
+    registers = {"db": Register(ballot, ballot, pin, ballot, pin)}
+    new = rules.rescue(registers, "n1", jump=100, rng=Seeded(1), codec=electorate_codec)
+    assert dict(new.registers)["db"].confirmed == pin._replace(term=103)

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Iterator
 
 from tests.hosts.outages.draws import draw_manner, draw_step, service_add
-from tests.hosts.outages.steps import TIMEOUT_S, Action, Step, polity, set_up_again, shell
+from tests.hosts.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
 from tests.hosts.outages.view import NODES, OTHER_NAME, SERF_PORT, UNITS, Line, View, serf_address
 
 _TIMEOUT = f"--timeout={TIMEOUT_S}"
@@ -84,6 +84,8 @@ class Procedures:
             role = row["role"]
             seats = [role, f"{role}#2"][: row.get("seats", 1)]
             for node in sorted(set(row.get("holders", ())).intersection(lost)):
+                if role in self._see().marked("pinned"):
+                    yield polity("unpin", survivor, role, f"--timeout={SHORT_TIMEOUT_S}", role=role)
                 for seat in seats:
                     yield polity("recall", survivor, seat, f"--holder={node}", _TIMEOUT, role=role)
 

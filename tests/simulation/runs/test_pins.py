@@ -5,8 +5,10 @@ import pytest
 from polity_cli.maintenance import pin_cases
 from polity_cli.run import pins
 from polity_cli.run.renewals import Renewals
+from polity_cli.run.renewer import Renewer
 from polity_cli.run.reporter import Reporter
 from polity_cli.units.supervisor.custody import Custody
+from tests.judges.operation import Violation
 from tests.simulation.runs.plan import ROLE, Incident, Kind
 from tests.simulation.runs.tied.deeds import Deed
 from tests.simulation.runs.tied.units import Habits
@@ -148,3 +150,23 @@ def test_a_late_pin_does_not_undo_a_transfer(monkeypatch, has_bug):
         monkeypatch.setattr(Custody, "_may_have_moved", lambda *_: False)
     done = _play(Incident(6.0, "n2", Repair.PIN_ALL))
     assert (done.pins, _starts_after(done, 6.0)) == (1, [] if has_bug else ["n1"])
+
+
+def _rescue_under_disk_pin():
+    deaths = [Incident(12.0, node, Kind.CRASH, ("1000",)) for node in ("n0", "n1")]
+    rescue = Incident(25.0, "n2", Repair.RESCUE)
+    return _play(PAUSE, PIN._replace(node="n2"), *deaths, rescue, fences=("watchdog",) * 3)
+
+
+@pytest.mark.slow
+def test_a_pin_outlasts_a_rescue_and_ends_in_the_new_polity():
+    done = _rescue_under_disk_pin()
+    assert (done.disk_pins, done.complaints) == (1, [])
+    assert _starts_after(done, 8.0) == ["n2"]
+
+
+@pytest.mark.slow
+def test_a_holder_that_stays_with_the_old_polity_is_caught(monkeypatch):
+    monkeypatch.setattr(Renewer, "_check_polity", lambda *_: None)
+    with pytest.raises(Violation, match="G4"):
+        _rescue_under_disk_pin()

@@ -28,6 +28,7 @@ from polity_cli.errors import PolityError
 from polity_cli.maintenance.patience import Patience
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin import Pinning, Unpinning
+from polity_cli.membership import rescue
 from polity_cli.run import disk_pins, pins, work_lock
 from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
@@ -73,6 +74,7 @@ class Repair(Enum):
     PIN_ALL = "a user pins all services"
     OLD_UNPIN = "a user unpins the role with version 0.2.0"
     RESUME = "a user resumes the role"
+    RESCUE = "a user makes it the only voter"
     KILL = "the latest command is killed"
 
 
@@ -284,6 +286,10 @@ class Ties(Simulation):
                 self._ask("n2", _unpin_only_the_lock)
             case Repair.RESUME:
                 self._as_user("n2", self._resume)
+            case Repair.RESCUE:
+                self._ask(
+                    node, lambda session: rescue.carry_out(session.ledger.path, node, rng=session.voters.rng)
+                )
             case Repair.KILL:
                 self._commands[-1].kill()
             case Care.RELOAD if machine:

@@ -3,7 +3,7 @@
 - Its name has the prefix of work locks, so no version lets a user list, recall or forget it.
 - Its holder is a copy, and no node: a drain leaves it alone, and a new disk does not inherit it.
 - It never becomes vacant, because only a transfer can demand a term.
-- Its claim has a prefix. A rescue replaces all claims, and so makes the mark unknown.
+- Its claim has a prefix. A rescue replaces that claim, and so makes the mark unknown.
 """
 
 from itertools import takewhile
