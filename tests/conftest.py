@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
+from collections.abc import Generator
+from functools import cache
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -25,6 +29,8 @@ from tests.support.privileges import sudo as sudo
 # On a starved machine, commands wait at a gate and stretch their limits (`client/gate.py`). So that the load
 # does not choose which code a test runs, the tests and all programs that they start see an idle machine.
 os.environ["HOST_PROC"] = str(Path(__file__).with_name("support") / "idle_proc")
+# By default, the search for garbage takes a fifth of the time of collecting and of simulations.
+gc.set_threshold(50_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,6 +51,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--voters", type=int, default=30, help="real agents in test_many_voters.py (default %(default)s)"
     )
+    parser.addoption("--shuffle", metavar="SEED", help="run folders, files and tests in a random order")
     parser.addoption("--all-servers", action="store_true", help="each kind of worker in test_web_servers.py")
 
 
@@ -83,11 +90,14 @@ def _signals_as_in_a_terminal() -> None:
             signal.signal(number, lambda *_: None)
 
 
-_WITH_AGENTS = tuple(Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples"))
-_LONGEST = tuple(
+_WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}
+_SIMULATIONS = {Path(__file__).with_name(name) for name in ("model", "planted_bugs", "simulation")}
+"""The quick tests leave these folders out, unless an argument names them."""
+_LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
         "hosts/test_debian.py",
+        "hosts/test_groups.py",
         "hosts/test_one_connection.py",
         "hosts/test_rejoining.py",
         "hosts/test_service.py",
@@ -97,7 +107,23 @@ _LONGEST = tuple(
 """Files that keep a process busy for minutes. If they started late, the others would wait for them."""
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if config.option.markexpr.endswith("not slow") and collection_path in _SIMULATIONS:
+        return True
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Lets one process compile a module for all. They start together, so each would do that by itself."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return (yield)
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Adds the marks that follow from others, and runs long tests first so that quick ones fill the gaps."""
 
     def turn(item: pytest.Item) -> int:
@@ -110,12 +136,22 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         return 1 if item.get_closest_marker("slow") else 2
 
     for item in items:
+        folder = _folder_of(item.path)
         has_cluster = "used_clusters" in getattr(item, "fixturenames", ())
-        if has_cluster or any(folder in item.path.parents for folder in _WITH_AGENTS):
+        if has_cluster or folder in _WITH_AGENTS:
             item.add_marker(pytest.mark.serf)
         if item.get_closest_marker("release") or item.get_closest_marker("alone"):
             item.add_marker(pytest.mark.slow)
+    if seed := config.option.shuffle:
+        # The tests of a file stay together, because they share clusters.
+        items.sort(key=lambda item: [Random(seed + node.nodeid).random() for node in item.listchain()])
     items.sort(key=turn)
+
+
+@cache
+def _folder_of(path: Path) -> Path | None:
+    """The folder directly below `tests` that has this file."""
+    return next((folder for folder in path.parents if folder.parent == Path(__file__).parent), None)
 
 
 def pytest_collection_finish() -> None:

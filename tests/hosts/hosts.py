@@ -17,14 +17,18 @@ def wait_for(
     predicate: Callable[[], object], timeout_s: float, what: str, *, seen: Callable[[], str] | None = None
 ) -> None:
     """Like `wait_for` of devcluster, but calls the predicate less often: most of them start processes."""
-    asked_s = 0.0
+    next_s = 0.0
 
     def asked() -> bool:
-        nonlocal asked_s
-        if time.monotonic() < asked_s + 0.25:
+        nonlocal next_s
+        began_s = time.monotonic()
+        if began_s < next_s:
             return False
-        asked_s = time.monotonic()
-        return bool(predicate())
+        is_true = bool(predicate())
+        ended_s = time.monotonic()
+        # A command takes longer than the interval, and would otherwise keep a core busy.
+        next_s = max(began_s + 0.25, ended_s + min(ended_s - began_s, 1.0))
+        return is_true
 
     _wait_for(asked, timeout_s, what, seen=seen)
 

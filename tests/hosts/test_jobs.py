@@ -29,11 +29,14 @@ test -e /tmp/repaired || exit 2
 
 @pytest.fixture(scope="module")
 def site(new_site: Sites) -> Site:
-    made = new_site()
-    for host in made.hosts:
+    return confined(new_site())
+
+
+def confined(site: Site) -> Site:
+    for host in site.hosts:
         host.confine_agent()
-    set_up(made)
-    return made
+    set_up(site)
+    return site
 
 
 def answer(host: Host, command: str, words: str = "") -> dict[str, Any]:
@@ -264,7 +267,8 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
 
 
 @pytest.mark.release
-def test_retries_a_full_disk_and_agents_of_another_user(site: Site) -> None:
+def test_retries_a_full_disk_and_agents_of_another_user(site_of) -> None:
+    site = confined(site_of(3))
     db1, db2, db3 = site.hosts
     for host in (db1, db2):
         host.install(

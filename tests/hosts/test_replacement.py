@@ -111,7 +111,14 @@ def echoes(line):
     return line.recv(1) == b"?"
 
 
-def test_a_service_without_its_mount_is_not_mounted_over_and_the_hint_repairs_it(site):
+def test_a_missing_mount_and_a_stop_last_until_their_hints_make_the_status_green(site):
+    repair_the_service_without_its_mount(site)
+    start_the_stopped_service(site)
+    wait_for(lambda: not site["db2"].run("polity status").returncode, 30, "a green status")
+
+
+def repair_the_service_without_its_mount(site):
+    """Nothing may be mounted over its files meanwhile."""
     _, db2, db3 = site.hosts
     process = db2.property("shop", "MainPID")
     assert wait_for_problem(site, "without var-data.mount") == 3
@@ -133,13 +140,12 @@ def test_a_service_without_its_mount_is_not_mounted_over_and_the_hint_repairs_it
     assert (is_mounted(db2), errors(db3, "shop")) == (True, [])
 
 
-def test_a_stopped_node_stays_stopped_until_a_start(site):
+def start_the_stopped_service(site):
     db2 = site["db2"]
     assert phase(db2, "halted") == "stopped"
     assert "systemctl start halted" in db2.run("polity doctor").stdout
     db2.do("systemctl start halted")
     assert running(site, "halted") is db2
-    wait_for(lambda: not db2.run("polity status").returncode, 30, "a green status")
 
 
 def test_a_pin_stays_until_it_is_ended(site, clients):
@@ -159,15 +165,17 @@ def test_the_watchdog_stays_armed_and_fed(site):
     wait_for(lambda: float(site["db1"].read(FED)) > fed_s, 30, "the next feeding")
 
 
-@pytest.mark.parametrize("role", SERVERS)
+@pytest.mark.parametrize("role", ["pinned", "fenced"])
 def test_a_holder_keeps_its_term_and_its_client(site, clients, role):
     db1 = site["db1"]
     assert (phase(db1, role), answer(db1, f"who {role}")["term"]) == ("up", 1)
     assert echoes(clients[role])
 
 
-def test_a_standby_takes_over(site):
+def test_a_plain_holder_keeps_its_term_and_its_client_until_a_standby_takes_over(site, clients):
     db1, db2, db3 = site.hosts
+    assert (phase(db1, "plain"), answer(db1, "who plain")["term"]) == ("up", 1)
+    assert echoes(clients["plain"])
     wait_until_standing_by(db2, "plain")
     db3.do("polity transfer plain --to db2")
     assert running(site, "plain", not_on=db1) is db2

@@ -170,3 +170,5 @@ def test_supervisors_of_the_last_release_hold_and_stand_by_beside_a_pin(site):
     wait_until_standing_by(db2, "mixed")
     wait_for(lambda: answer(db2, "service reload")["outcome"] == "reloaded", 30, "the standby's upgrade")
     assert (answer(db3, "who mixed")["holder"], logged(site, "mixed")) == ("db1", ["db2 up", "db1 up"])
+    for host in (db2, db1):
+        host.do("polity service remove mixed")

@@ -298,7 +298,7 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
     }.items():
         host.install(f"{UNITS}/{name}", text)
     host.do("systemctl mask hidden; systemctl start plain part early")
-    before = host.do(f"find {UNITS} {LASTING_FOLDER}")
+    before = host.do(f"mkdir -p {LASTING_FOLDER}; find {UNITS} {LASTING_FOLDER}")
     for words, code, complaint in [
         ("missing", 2, "there is no unit file missing.service"),
         ("hidden", 2, "is masked"),

@@ -42,9 +42,10 @@ only_if = "true {SECRETS["an argument of only_if"]}"
 """
 
 
-@pytest.fixture(scope="module")
-def site(new_site):
-    made = new_site()
+@pytest.fixture
+def site(site_of):
+    """A new one for each test, because they search the whole logs."""
+    made = site_of(3)
     install_unit(made)
     (made.shared / "key").write_text(KEY)
     for host in made.hosts:

@@ -19,7 +19,7 @@ from tests.planted_bugs.registry import all_bugs
 
 BUGS = all_bugs().values()
 QUICK = ("fast_quorum_is_the_classic_one", "nothing_is_carried_over")
-"""The bugs that quick test runs look for with every check; for the others they only run the scripts.
+"""The bugs that `scripts/test tests/planted_bugs` looks for with every check; for others it runs the scripts.
 
 All tests run the first check of each bug too, and `scripts/prove` the others.
 """

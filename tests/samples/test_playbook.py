@@ -7,6 +7,7 @@ import re
 import shlex
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -129,8 +130,9 @@ def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site
     assert len(ran(site)) == 1
 
 
-def test_a_failed_migration_can_be_repeated(site: Site, first: Play) -> None:
+def test_a_failed_migration_can_be_repeated(site: Site, first: Play, request: pytest.FixtureRequest) -> None:
     assert first.code == 0, first.said
+    request.addfinalizer(partial((site.shared / "ran").write_text, (site.shared / "ran").read_text()))
     (site.shared / "broken").touch()
     # The migration fails with 3, which is also polity's code for "another node holds the role".
     failed = Play(

@@ -1,7 +1,9 @@
 """The source of released versions, from git."""
 
 import compileall
+import fcntl
 import subprocess
+import tempfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,6 +11,8 @@ from polity_cli.devcluster import wait_for
 from tests.support.needs import demand
 
 ROOT = Path(__file__).parents[2]
+_COMPILED = ROOT / "build" / "releases"
+"""Each release is compiled only once, which takes seconds."""
 RELEASES = ("691cdb0", "290e780", "eca6b01", "4a22099b", "6632b7d2", "a8c065f", "3245c83", "a17877d2")
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
@@ -30,11 +34,27 @@ BEFORE_BEATS = "eca6b01"
 
 def export(commit, folder):
     """Write the package of a commit into `folder`, for PYTHONPATH. False if the checkout lacks the commit."""
-    archive = subprocess.run(["git", "archive", commit, "polity_cli"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
+    found = subprocess.run(["git", "rev-parse", "--verify", commit], cwd=ROOT, capture_output=True, text=True)
+    if found.returncode:
         return False
+    commit = found.stdout.strip()
+    _COMPILED.mkdir(parents=True, exist_ok=True)
+    with (_COMPILED / f"{commit}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (_COMPILED / commit).exists():
+            _compile(commit)
+    subprocess.run(["cp", "-a", _COMPILED / commit / "polity_cli", folder], check=True)
+    return True
+
+
+def _compile(commit):
+    archive = subprocess.run(
+        ["git", "archive", commit, "polity_cli"], cwd=ROOT, capture_output=True, check=True
+    )
+    folder = Path(tempfile.mkdtemp(dir=_COMPILED))
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    return compileall.compile_dir(folder, quiet=1)
+    assert compileall.compile_dir(folder, quiet=1)
+    folder.rename(_COMPILED / commit)
 
 
 def exported(commit, folder):
