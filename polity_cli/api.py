@@ -38,7 +38,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     SerfUnreachable,
 )
-from polity_cli.library.backend import Backend, Place
+from polity_cli.library.backend import Backend, GivenSettings
 from polity_cli.library.election import Election as Election
 from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
@@ -95,7 +95,7 @@ class Polity:
             raise BadInput(
                 "a SerfClient has its own address and token", hint="leave out rpc_addr and rpc_auth_file"
             )
-        place = Place(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
+        place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
         self._backend = type(self)._open_backend(place, serf)
         self.log = logger
         self.quorum_func = quorum_func
@@ -124,7 +124,7 @@ class Polity:
         A thread answers the other nodes from the ledger in `state_dir`. If an error stops that thread, the
         error is logged, and elections continue without this vote.
         """
-        place = Place(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
+        place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
         backend = cls._open_backend(place, None)
         try:
             # Subclasses may have the parameters of earlier versions, which need a connection.
@@ -370,7 +370,7 @@ class Polity:
 
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
             check_unreserved(name)
-            node = known_as(to, [it.name for it in session.members()])
+            node = known_as(to, [member.name for member in session.members()])
             if session.status_of([node]):
                 check_undrained(session, name, node, deadline, retry=wait)
             operation = partial(move, session)

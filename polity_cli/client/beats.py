@@ -16,7 +16,7 @@ from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
 
-class Beat:
+class SentBeat:
     """One beat, and the answers to it so far."""
 
     def __init__(self, message: m.Beat, electorate: Electorate) -> None:
@@ -74,9 +74,11 @@ class BeatSender:
         self._number = 0
         self._rollbacks = RollbackDetector({})
 
-    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> Beat:
+    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentBeat:
         """Send a beat to all voters. Answers to earlier beats no longer count."""
-        beat = Beat(m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate)
+        beat = SentBeat(
+            m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate
+        )
         while self._link is not None and self._link.next() is not None:
             pass  # old notices say nothing about this beat
         if self._link is None or not self._link.is_open:
@@ -88,7 +90,7 @@ class BeatSender:
             self._number = self._link.ask(data, sorted(beat.silent))
         return beat
 
-    def listen(self, beat: Beat, timeout_s: float) -> bool:
+    def listen(self, beat: SentBeat, timeout_s: float) -> bool:
         """Wait until answers arrive or the time is over, and count those for the latest beat.
 
         Returns whether the agent has sent anything.

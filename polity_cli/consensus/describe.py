@@ -69,9 +69,9 @@ def describe(message: m.Message | m.Reply) -> str:
         case m.Renew(role=role, node=node, term=term, lasts_s=lasts_s):
             return f"renew({role}, {node} in term {term}, for {lasts_s} s)"
         case m.RenewMany(leases=leases):
-            return f"renew({_listed([f'{_name(it.role)!r} for {it.left_ms} ms' for it in leases])})"
+            return f"renew({_listed([f'{_name(lease.role)!r} for {lease.left_ms} ms' for lease in leases])})"
         case m.Beat(leases=leases):
-            return f"beat({_listed([f'{it.role} in term {it.term}' for it in leases])})"
+            return f"beat({_listed([f'{lease.role} in term {lease.term}' for lease in leases])})"
         case m.Beaten(kept=kept):
             return f"keeps {sum(kept)} of {len(kept)} leases"
         case m.ListLeases():

@@ -31,10 +31,10 @@ def is_reserved(name: str) -> bool:
 
 def drained_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     """The drained nodes in a list of registers, each with the tenure of its mark."""
-    held = ((name, it.holder, it) for name, it in tenures.items() if is_mark(name))
+    held = ((name, tenure.holder, tenure) for name, tenure in tenures.items() if is_mark(name))
     return {node: tenure for name, node, tenure in held if node is not None and name == mark_of(node)}
 
 
 def roles_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     """The users' roles in a list of registers."""
-    return {name: it for name, it in tenures.items() if not (it.is_unused or is_reserved(name))}
+    return {name: tenure for name, tenure in tenures.items() if not (tenure.is_unused or is_reserved(name))}

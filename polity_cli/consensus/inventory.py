@@ -21,7 +21,7 @@ Waiting = tuple[tuple[int, str], ...]
 """Roles that are not carried over yet, as pairs of the role's highest known round and its name."""
 
 
-class Page(NamedTuple):
+class InventoryPage(NamedTuple):
     """The roles on one page of the voters' lists that are not settled.
 
     The next page starts after the name `cut`; None marks the last page.
@@ -33,7 +33,7 @@ class Page(NamedTuple):
 
 def read(
     answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate, is_ahead: bool
-) -> Page | None:
+) -> InventoryPage | None:
     """Merge these replies into a page; None while too few voters have replied.
 
     `electorate` is the joint record; `is_ahead` means that it is not proposed yet.
@@ -49,10 +49,12 @@ def read(
         return None
     lists = [reply for voter, reply in answers.items() if isinstance(reply, RoleList) and old.node_of(voter)]
     names, cut = tally.listed(lists)
-    return Page(tuple((0, role) for role in sorted(names, key=str.encode) if role), cut)
+    return InventoryPage(tuple((0, role) for role in sorted(names, key=str.encode) if role), cut)
 
 
-def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate, is_ahead: bool) -> Page:
+def _with_ballots(
+    answers: Mapping[bytes, BallotList], electorate: Electorate, is_ahead: bool
+) -> InventoryPage:
     """Merge the lists up to the end of the shortest list. The remaining roles are requested again."""
     ends = [answer.roles[-1].role for answer in answers.values() if answer.more and answer.roles]
     cut = min(ends, key=str.encode, default=None)
@@ -77,4 +79,4 @@ def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate, i
         )
         if not is_settled:
             found.append((max(entry.promised.round for entry in known.values()), role))
-    return Page(tuple(found), cut)
+    return InventoryPage(tuple(found), cut)

@@ -46,7 +46,7 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
 
 def may_be_cut(leases: Collection[RunningLease], message_bytes: int) -> bool:
     """Whether `fitting` may have left places out, for a message of this size or of ample size."""
-    room = message_bytes - _RESERVED_BYTES - sum(_size(it) for it in leases if it.role != ELECTORATE)
+    room = message_bytes - _RESERVED_BYTES - sum(_size(lease) for lease in leases if lease.role != ELECTORATE)
     return len(leases) >= _MOST_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES
 
 

@@ -23,7 +23,7 @@ class Purpose(Enum):
     """Use a slot in the tenure with the `claim` and `term` of the order, just before its command starts."""
 
 
-class Phase(Enum):
+class OperationPhase(Enum):
     READ = "read"
     STAND = "stand"
     PREPARE = "prepare"
@@ -163,7 +163,7 @@ class Proposer(NamedTuple):
     electorate: Electorate
     pace: Pace
     alive: frozenset[bytes]
-    phase: Phase = Phase.YIELD
+    phase: OperationPhase = OperationPhase.YIELD
     attempt: bytes = b""
     ballot: Ballot = ZERO
     base: Chosen = Chosen(ZERO, VACANT)
@@ -189,13 +189,13 @@ class Proposer(NamedTuple):
         """The message of the current phase. A retry sends the same message."""
         head = (self.attempt, self.electorate.polity, self.electorate.epoch, self.order.role)
         match self.phase:
-            case Phase.STAND:
+            case OperationPhase.STAND:
                 assert self.proposal is not None
                 base, vacancy = self.base
                 return Stand(*head, base, vacancy, self.proposal, self.ballot, self.order.reason)
-            case Phase.PREPARE:
+            case OperationPhase.PREPARE:
                 return Prepare(*head, self.ballot)
-            case Phase.ACCEPT:
+            case OperationPhase.ACCEPT:
                 assert self.proposal is not None
                 is_own = self.proposal.claim == self.order.claim
                 return Accept(*head, self.ballot, self.proposal, self.order.reason if is_own else "")
@@ -210,7 +210,7 @@ class Proposer(NamedTuple):
     def progress(self) -> Progress:
         answered = dict(self.states)
         silent = tuple(e.node for e in self.voters if e.voter not in answered)
-        if self.phase is Phase.YIELD:
+        if self.phase is OperationPhase.YIELD:
             silent = ()
         return Progress(self.phase.value, len(answered), self.electorate.current.q, silent)
 

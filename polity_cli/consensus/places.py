@@ -130,7 +130,9 @@ def in_serving_order(leases: Iterable[tuple[str, str, int]]) -> tuple[Place, ...
     places = []
     for name, node, term in leases:
         _, *numbers = name.split(" ")
-        if len(numbers) == 2 and all(it.isascii() and it.isdecimal() and len(it) < 9 for it in numbers):
+        if len(numbers) == 2 and all(
+            digits.isascii() and digits.isdecimal() and len(digits) < 9 for digits in numbers
+        ):
             places.append(Place(node, int(numbers[0]), term, int(numbers[1])))
     return tuple(sorted(places, key=lambda place: place.rank))
 

@@ -39,7 +39,7 @@ from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register, Reply, State
-from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
 
@@ -103,12 +103,12 @@ def on_reply(
     A voter's state counts only if it comes from the node on which the voter is enrolled. From any other node,
     it comes from a copy of the voter's ledger.
     """
-    if op.phase is Phase.DONE:
+    if op.phase is OperationPhase.DONE:
         return Step(op)
     if isinstance(reply, State):
         is_enrolled = op.electorate.node_of(reply.voter) == node
         return on_state(op, reply, now_s, rng) if is_enrolled else Step(op)
-    request = None if op.phase is Phase.YIELD else op.message
+    request = None if op.phase is OperationPhase.YIELD else op.message
     return epochs.on_reply(
         op, node, reply, request, lambda op, newer: enter_epoch(op, newer, now_s, rng), rng, codec
     )
@@ -117,7 +117,7 @@ def on_reply(
 def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
     """Handle a voter's state. Ignores voters that are not enrolled, and replies to other attempts."""
     if (
-        op.phase is Phase.DONE
+        op.phase is OperationPhase.DONE
         or state.attempt != op.attempt
         or op.electorate.node_of(state.voter) is None
         or (state.polity, state.epoch) != (op.electorate.polity, op.electorate.epoch)
@@ -130,17 +130,17 @@ def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[
         states=tuple(sorted(states.items())),
         highest_round=max(op.highest_round, _highest_round(state)),
     )
-    if known is None and op.phase is not Phase.YIELD and not _is_quorum(op, states):
+    if known is None and op.phase is not OperationPhase.YIELD and not _is_quorum(op, states):
         # Replies arrive one by one, so the other voters are probably busy: wait longer before resending.
         op = op._replace(wake_at_s=max(op.wake_at_s, now_s + op.pace.ask_again_s))
     match op.phase:
-        case Phase.READ:
+        case OperationPhase.READ:
             return _after_read(op, now_s, rng)
-        case Phase.STAND:
+        case OperationPhase.STAND:
             return _after_stand(op, now_s, rng)
-        case Phase.PREPARE:
+        case OperationPhase.PREPARE:
             return _after_prepare(op, now_s, rng)
-        case Phase.ACCEPT:
+        case OperationPhase.ACCEPT:
             return _after_accept(op, now_s, rng)
         case _:  # YIELD: late replies may still decide the ballot, unless they answer a READ
             decided = _decided(op) if op.ballot.proposer == op.attempt else None
@@ -155,7 +155,7 @@ def wake(
     codec: Codec | None = None,
 ) -> Step[Proposer]:
     """Resend the request, continue with the replies so far, or start a new attempt. `codec` is unused."""
-    if op.phase is Phase.DONE:
+    if op.phase is OperationPhase.DONE:
         return Step(op)
     op = op._replace(has_offered=False)
     if (fetch := epochs.fetch_again(op, now_s + op.pace.ask_again_s)) is not None:
@@ -163,16 +163,16 @@ def wake(
     op = op._replace(learning=None, fetches=0)
     if alive is not None:
         op = op._replace(alive=frozenset(alive))
-    if op.phase is Phase.YIELD:
+    if op.phase is OperationPhase.YIELD:
         return _read(op, now_s, rng)
     answered = _is_quorum(op, frozenset(dict(op.states)))
     if not answered and op.asks >= 2 and not op.order.retry and not _is_quorum(op, op.alive):
         return give_up(op)
-    if op.phase is Phase.READ and answered:
+    if op.phase is OperationPhase.READ and answered:
         return _not_settled(op, now_s, rng)
-    if op.phase is Phase.STAND and _is_quorum(op, tally.promises(dict(op.states), op.ballot)):
+    if op.phase is OperationPhase.STAND and _is_quorum(op, tally.promises(dict(op.states), op.ballot)):
         return _accept(op, now_s, rng)
-    if op.asks >= op.pace.asks and op.phase is not Phase.READ:
+    if op.asks >= op.pace.asks and op.phase is not OperationPhase.READ:
         return _yield(op, now_s, rng)
     op = op._replace(asks=op.asks + 1)
     op = op._replace(wake_at_s=now_s + op.pace.ask_again_s * _wait_factor(op))
@@ -181,13 +181,13 @@ def wake(
 
 def give_up(op: Proposer) -> Step[Proposer]:
     """Stop the operation: UNKNOWN if an attempt may still take effect, else NO_QUORUM."""
-    if op.phase is Phase.DONE:
+    if op.phase is OperationPhase.DONE:
         return Step(op)
     is_pending = verdicts.pending_terms(op) is not None
     return _done(op, Verdict.UNKNOWN if is_pending else Verdict.NO_QUORUM, None)
 
 
-def _enter(op: Proposer, phase: Phase, now_s: float) -> Step[Proposer]:
+def _enter(op: Proposer, phase: OperationPhase, now_s: float) -> Step[Proposer]:
     op = op._replace(phase=phase, states=(), asks=1, round_trips=op.round_trips + 1)
     op = op._replace(wake_at_s=now_s + op.pace.ask_again_s * _wait_factor(op))
     return Step(op, (op.message,))
@@ -203,7 +203,7 @@ def _wait_factor(op: Proposer) -> int:
 
 
 def _read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
-    return _enter(op._replace(attempt=rng.id()), Phase.READ, now_s)
+    return _enter(op._replace(attempt=rng.id()), OperationPhase.READ, now_s)
 
 
 def _new_ballot(op: Proposer, rng: Randomness) -> Proposer:
@@ -223,13 +223,13 @@ def _new_ballot(op: Proposer, rng: Randomness) -> Proposer:
 def _stand(op: Proposer, base: Chosen, now_s: float, rng: Randomness) -> Step[Proposer]:
     tenure = verdicts.applied(op.order, base.tenure)
     op = _new_ballot(op, rng)._replace(base=base, stood=tenure, proposal=tenure)
-    return _enter(op, Phase.STAND, now_s)
+    return _enter(op, OperationPhase.STAND, now_s)
 
 
 def _prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     # PREPARE may outbid another proposer. Reset `unsettled`, so that it takes two more reads without a
     # settled tenure before `_not_settled` outbids again.
-    return _enter(_new_ballot(op, rng)._replace(unsettled=1), Phase.PREPARE, now_s)
+    return _enter(_new_ballot(op, rng)._replace(unsettled=1), OperationPhase.PREPARE, now_s)
 
 
 def _accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
@@ -240,13 +240,15 @@ def _accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         proposal = verdicts.applied(op.order, current)
         verdict = verdicts.DONE[op.order.purpose]
         op = op._replace(previous_holder=current.holder)
-    return _enter(op._replace(proposal=proposal, verdict=verdict), Phase.ACCEPT, now_s)
+    return _enter(op._replace(proposal=proposal, verdict=verdict), OperationPhase.ACCEPT, now_s)
 
 
 def _yield(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     wait_s = op.pace.yield_min_s + (op.pace.yield_max_s - op.pace.yield_min_s) * rng.jitter()
     op = op._replace(
-        pending=verdicts.pending_terms(op), phase=Phase.YIELD, wake_at_s=now_s + wait_s * _wait_factor(op)
+        pending=verdicts.pending_terms(op),
+        phase=OperationPhase.YIELD,
+        wake_at_s=now_s + wait_s * _wait_factor(op),
     )
     return Step(op)
 
@@ -405,7 +407,7 @@ def _done(
         chosen=chosen,
         may_take_effect=verdict is Verdict.UNKNOWN,
     )
-    return Step(op._replace(phase=Phase.DONE, outcome=outcome))
+    return Step(op._replace(phase=OperationPhase.DONE, outcome=outcome))
 
 
 def _highest_round(register: Register | State) -> int:

@@ -266,12 +266,12 @@ def _on_list(
     return Step(change) if page is None else _after_page(change, page, now_s, rng, codec)
 
 
-def _page(change: Reconfiguration) -> inventory.Page | None:
+def _page(change: Reconfiguration) -> inventory.InventoryPage | None:
     return inventory.read(dict(change.roles.lists), change.deciding, change.roles.is_ahead)
 
 
 def _after_page(
-    change: Reconfiguration, page: inventory.Page, now_s: float, rng: Randomness, codec: Codec
+    change: Reconfiguration, page: inventory.InventoryPage, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Ask for the next page of the lists, or start to carry over the listed roles."""
     lists = dict(change.roles.lists)

@@ -10,7 +10,7 @@ claim of its predecessor.
 from polity_cli.consensus import tally
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Proposer, Purpose, Verdict
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
@@ -40,9 +40,9 @@ def local_vacancy(local: Register | None) -> Chosen | None:
 def pending_terms(op: Proposer) -> tuple[int, int] | None:
     """The lowest and the highest term that this operation proposed and that may still be chosen."""
     terms = list(op.pending or ())
-    if op.phase is Phase.ACCEPT:
+    if op.phase is OperationPhase.ACCEPT:
         terms += [t.term for t in (op.stood, op.proposal) if t is not None and t.claim == op.order.claim]
-    elif op.phase is Phase.STAND:
+    elif op.phase is OperationPhase.STAND:
         assert op.stood is not None
         if not tally.is_void(dict(op.states), op.electorate, op.ballot, op.stood):
             terms.append(op.stood.term)

@@ -8,7 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
 from polity_cli.status.kinds import ProblemKind
-from polity_cli.status.survey import Survey
+from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 
 _TIMEOUT_S = 10.0
@@ -20,7 +20,7 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
 
     Without a quorum, only holders that are gone count, as this node's ledger knows them.
     """
-    survey, facts = Survey(is_once=True), None
+    survey, facts = StatusSurvey(is_once=True), None
     with suppress(NoQuorum, Unfit):  # other checks report these errors
         if has_quorum:
             session.keep_to_own_polity()

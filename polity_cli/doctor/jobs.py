@@ -5,7 +5,7 @@ from time import time
 
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import problems_of
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
@@ -25,7 +25,7 @@ def check_jobs() -> Iterator[Finding]:
             yield Finding("jobs", OK, f"{job.role} runs at {job.schedule}")
 
 
-def _wrong_times(units: JobUnits, job: Definition) -> Iterator[str]:
+def _wrong_times(units: JobUnits, job: JobDefinition) -> Iterator[str]:
     if job.since > time():
         yield "it was added while the clock was ahead, so a missed run may go unnoticed"
         return

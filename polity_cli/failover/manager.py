@@ -211,7 +211,10 @@ class FailoverManager:
         name, deadline = own_voter.name_of(session, role), Deadline(_OPERATION_S)
         with suppress(NoQuorum):
             log = session.tenures(name, current=tenure, limit=1, deadline=deadline)
-            if any(it.term == tenure.term and it.reason.startswith((_ELECTED, HOLDER_GONE)) for it in log):
+            if any(
+                entry.term == tenure.term and entry.reason.startswith((_ELECTED, HOLDER_GONE))
+                for entry in log
+            ):
                 outcome = session.recall(
                     role, holder=session.node, term=tenure.term, deadline=deadline, reason="left to its runs"
                 )

@@ -111,7 +111,7 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     info.add_metric([__version__, status["node"] or ""], 1)
     yield info
     has_quorum = has_roles or bool(electorate and electorate["has_quorum"])  # listing many roles may time out
-    if has_roles and any(it["kind"] == "no_writes" for it in status["work"]["problems"]):
+    if has_roles and any(row["kind"] == "no_writes" for row in status["work"]["problems"]):
         has_quorum = False
     yield _gauge("has_quorum", "Whether a quorum of the voters answers this node.", has_quorum)
     if electorate is not None:
@@ -129,7 +129,7 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
         counts.add_metric([level], sum(problem["level"] == level for problem in work["problems"]))
     yield counts
     problems = _gauge("problem", "A problem that `polity status` shows.", labels=("level", "kind", "role"))
-    labels = dict.fromkeys((it["level"], it["kind"], it["role"] or "") for it in work["problems"])
+    labels = dict.fromkeys((row["level"], row["kind"], row["role"] or "") for row in work["problems"])
     for values in list(labels)[:_MAX_ROLES]:
         problems.add_metric(values, 1)
     yield problems
@@ -143,8 +143,8 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
     for key, label in (("drained", "node"), ("paused", "role"), ("pinned", "role")):
         text = f"Since when a {label} is {key}; 0 if that is not known."
         since = _gauge(f"{label}_{key}_timestamp_seconds", text, labels=(label, "reason"))
-        for it in work[key][:_MAX_ROLES]:
-            since.add_metric([it["name"], it["reason"]], _timestamp(it["since"]) if it["since"] else 0)
+        for row in work[key][:_MAX_ROLES]:
+            since.add_metric([row["name"], row["reason"]], _timestamp(row["since"]) if row["since"] else 0)
         yield since
 
 
@@ -175,7 +175,7 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
         "voter_can_write", "Whether a voter can write, if its node reports that.", labels=("voter",)
     )
     for node, can_write in {
-        it["node"]: it["can_write"] for it in electorate["voters"] if it["enrolled"]
+        row["node"]: row["can_write"] for row in electorate["voters"] if row["enrolled"]
     }.items():
         if can_write is not None:
             writes.add_metric([node], can_write)

@@ -23,7 +23,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 _PAUSE_S = 0.05
 """The pause once all roles are read, which gathers the requests for many roles into few lists."""
 _SWEEP_S = 10.0
-"""How often forgotten roles leave the cache, which takes a look at every role."""
+"""How often forgotten roles leave the cache, which takes a pass over every role."""
 _DATE_S = 0.5
 """The time limit for the start date of a tenure. Short, because the next read waits meanwhile."""
 
@@ -39,7 +39,7 @@ class Urgency(IntEnum):
     """No client has asked yet, but a new holder's wait starts at the first read."""
 
 
-class _Found(NamedTuple):
+class _FoundTenures(NamedTuple):
     """The result of a read: for each role the name that the voters know, and its tenure."""
 
     started_s: float
@@ -120,7 +120,7 @@ class RoleReader:
             self._recent_s[role] = boottime_s()
         return [self._done.pop(role) for role in roles]
 
-    def _store(self, found: _Found) -> None:
+    def _store(self, found: _FoundTenures) -> None:
         ended_s = boottime_s()
         for role, (_, tenure) in found.roles.items():
             previous = self.readings.get(role)
@@ -154,16 +154,16 @@ class RoleReader:
 
 def _query(
     quorum: Quorum, wanted: Sequence[str], readings: Mapping[str, TenureReading], demand: int
-) -> _Found:
+) -> _FoundTenures:
     """Read the first wanted role, or a list. A list refreshes `readings` too, which saves their queries."""
     if quorum.is_listing_quicker(demand):
         started_s = boottime_s()
         if listed := quorum.all_roles():
             used = (role for role, reading in readings.items() if not reading.tenure.is_unused)
             roles = {role: named for role in {*wanted, *used} if (named := listed.find(role))}
-            return _Found(started_s, roles, is_list=True)
+            return _FoundTenures(started_s, roles, is_list=True)
     started_s = boottime_s()
-    return _Found(started_s, {wanted[0]: quorum.role(wanted[0])}, is_list=False)
+    return _FoundTenures(started_s, {wanted[0]: quorum.role(wanted[0])}, is_list=False)
 
 
 def _date(quorum: Quorum, name: str, tenure: Tenure, deadline: Deadline) -> tuple[int, str | None] | None:

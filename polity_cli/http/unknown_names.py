@@ -73,7 +73,9 @@ class UnknownNames:
         role = min(roles, key=self._cached)
         if now_s <= self._cached(role)[0] + REFRESH_S:
             return False
-        self._answers = {name: it for name, it in self._answers.items() if now_s <= it[0] + VALID_S}
+        self._answers = {
+            name: answer for name, answer in self._answers.items() if now_s <= answer[0] + VALID_S
+        }
         is_several = len(roles | self._answers.keys()) > 1 or now_s <= self._list[0] + VALID_S
         match await self.voters.ask(_query, role, is_several):
             case ListedTenures() as listed:

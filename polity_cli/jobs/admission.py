@@ -15,7 +15,7 @@ from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, NotStarted, PolityError, Unfit
 from polity_cli.jobs import program
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import belongs_to
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.schedule import Schedule
@@ -33,7 +33,7 @@ _CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
 """To another program, -n may mean anything."""
 
 
-def check_command(job: Definition, warn: Warn) -> None:
+def check_command(job: JobDefinition, warn: Warn) -> None:
     """Raise PolityError if the job's command cannot start. This process gets the PATH of a job."""
     program.account_of(job.user)
     name = job.argv[0]
@@ -57,7 +57,7 @@ def check_command(job: Definition, warn: Warn) -> None:
         warn(f"the shell will probably refuse the command, so check its quotes: {error_text}")
 
 
-def _syntax_error(job: Definition) -> str:
+def _syntax_error(job: JobDefinition) -> str:
     """Return the shell's complaint about the text of --shell, or "". Nothing runs.
 
     The complaint may be a false alarm, as after `shopt -s extglob`.
@@ -87,7 +87,7 @@ def _not_found_hint(name: str, in_shell: str | None) -> str:
     return ""
 
 
-def check_node(job: Definition, settings: Settings, tied: Container[str], warn: Warn) -> None:
+def check_node(job: JobDefinition, settings: Settings, tied: Container[str], warn: Warn) -> None:
     """Raise BadInput if this machine cannot have the job. `tied` are the roles of its services."""
     _check_timer(job.schedule)
     if job.role in tied:
@@ -114,7 +114,7 @@ def _check_timer(schedule: Schedule) -> None:
 
 
 def check_cluster(
-    session: Session, job: Definition, tied: Container[str], warn: Warn, deadline: Deadline
+    session: Session, job: JobDefinition, tied: Container[str], warn: Warn, deadline: Deadline
 ) -> dict[str, WorkReport]:
     """Check the job's role with the cluster, and return what other nodes report of it. Raises PolityError."""
     role = job.role
@@ -137,13 +137,13 @@ def check_cluster(
     return {node: report.work[0] for node, report in reports.items() if report.work and node != session.node}
 
 
-def _names_new_service(job: Definition) -> bool:
+def _names_new_service(job: JobDefinition) -> bool:
     """Say whether --with is new on this node. Repeating a stored line must not fail."""
     old = JobUnits.of(job.role).definition()
     return bool(job.with_service) and (old is None or old.with_service != job.with_service)
 
 
-def _check_service(session: Session, job: Definition, deadline: Deadline) -> None:
+def _check_service(session: Session, job: JobDefinition, deadline: Deadline) -> None:
     """Raise BadInput unless the voters or a node know the role of --with as a service."""
     if _is_recorded_as_service(session, session.name_of(job.with_service, deadline=deadline), deadline):
         return

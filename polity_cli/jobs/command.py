@@ -7,7 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, NotStarted
 from polity_cli.jobs import output, program
 from polity_cli.jobs.capture import Capture
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
@@ -24,7 +24,7 @@ class CapturedCommand(SupervisedCommand):
     """One attempt of a job that `polity job add` has set up."""
 
     def __init__(
-        self, definition: Definition, capture: Capture, state_dir: str, cancelled_by: Callable[[], int]
+        self, definition: JobDefinition, capture: Capture, state_dir: str, cancelled_by: Callable[[], int]
     ) -> None:
         super().__init__(cancelled_by)
         self._definition = definition

@@ -4,7 +4,7 @@ from collections import defaultdict
 from contextlib import suppress
 
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import LOCATION, Definition, option_words
+from polity_cli.jobs.definition import LOCATION, JobDefinition, option_words
 from polity_cli.jobs.program import account_of
 from polity_cli.run.job import LINGER_S, Job
 
@@ -31,7 +31,7 @@ _MOST_VARIABLES = 32
 """A report has room for this many beside the other options. More variables are compared as one value."""
 
 
-def shared_options(job: Definition) -> dict[str, list[str]]:
+def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     """Return the command, and the values of each stored option that is not at its default."""
     words = job._replace(user=_name_of(job.user)).words()
     options = defaultdict(list)

@@ -4,12 +4,12 @@ import shlex
 from collections.abc import Sequence
 
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition, option_words
+from polity_cli.jobs.definition import JobDefinition, option_words
 from polity_cli.jobs.program import PATH, account_of, with_environment
 from polity_cli.run.slots.cron import schedule_of, zone_name
 
 
-def crontab_line(job: Definition, polity: Sequence[str]) -> str:
+def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
     """Return the line for a job. `polity` starts this program. Raises BadInput."""
     if job.schedule.zone != zone_name():
         raise BadInput(

@@ -11,7 +11,7 @@ LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
 _ENV = "--env="
 
 
-class Definition(NamedTuple):
+class JobDefinition(NamedTuple):
     """A job. `options` are those that `polity run` has too, by names such as retry_delay."""
 
     role: str
@@ -104,7 +104,7 @@ class Definition(NamedTuple):
         return [(option, value) for option, value in options if value]
 
     @staticmethod
-    def of(words: Sequence[str]) -> "Definition | None":
+    def of(words: Sequence[str]) -> "JobDefinition | None":
         """Read the job from a command line that ends with its `words`. Returns None for any other line."""
         try:
             dashes = words.index("--")
@@ -116,7 +116,7 @@ class Definition(NamedTuple):
         except (KeyError, ValueError):
             return None
         given.pop("env", None)  # it may be repeated
-        return Definition(
+        return JobDefinition(
             role,
             (program, *arguments),
             schedule,

@@ -7,15 +7,15 @@ from datetime import datetime
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import report_of
-from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
+from polity_cli.jobs.schedule import Schedule, ScheduleEffect, effect_of_change
 from polity_cli.wire.report import Origin, WorkReport
 
 _EFFECTS = {
-    Effect.NONE: "the change causes no extra run, and skips none",
-    Effect.EXTRA: "the change causes an extra run",
-    Effect.SKIPPED: "the change skips a run, which `polity job run` can make up for",
+    ScheduleEffect.NONE: "the change causes no extra run, and skips none",
+    ScheduleEffect.EXTRA: "the change causes an extra run",
+    ScheduleEffect.SKIPPED: "the change skips a run, which `polity job run` can make up for",
 }
 
 
@@ -23,12 +23,12 @@ class Rescheduling(NamedTuple):
     """What `add` does to a job's times on this node. `since` is the Unix time from which they count."""
 
     since: int
-    effect: Effect | None = None
+    effect: ScheduleEffect | None = None
     """None unless the schedule changes."""
     lines: tuple[str, ...] = ()
 
 
-def rescheduling(old: Definition | None, new: Schedule, now: datetime) -> Rescheduling:
+def rescheduling(old: JobDefinition | None, new: Schedule, now: datetime) -> Rescheduling:
     """Compare a schedule with that of the job which this node has, if any."""
     now_at = int(now.timestamp())
     if old is None:
@@ -45,7 +45,7 @@ def rescheduling(old: Definition | None, new: Schedule, now: datetime) -> Resche
     return Rescheduling(now_at, effect, (_EFFECTS[effect], old_times))
 
 
-def about_other_nodes(job: Definition, others: Mapping[str, WorkReport], now: datetime) -> Iterator[str]:
+def about_other_nodes(job: JobDefinition, others: Mapping[str, WorkReport], now: datetime) -> Iterator[str]:
     """Yield lines that say which other nodes have the job, and how theirs differs."""
     if not others:
         yield "no other node reports this job: run the same `polity job add` on each node"

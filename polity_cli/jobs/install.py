@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from polity_cli.errors import Unfit
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import files, needrestart, systemd
-from polity_cli.system.unit_files import DROP_IN, Changes, apply, read
+from polity_cli.system.unit_files import DROP_IN, FileChanges, apply, read
 
 _LOCK_FOLDER = "/run/polity-job-locks"
 
@@ -42,13 +42,13 @@ def changing(units: JobUnits) -> Iterator[None]:
         os.close(fd)
 
 
-def with_default_environment(job: Definition) -> Definition:
+def with_default_environment(job: JobDefinition) -> JobDefinition:
     """Give a new job the environment of cron. A job that this node has already keeps running as it did."""
     old = JobUnits.of(job.role).definition()
     return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
-def with_default_umask(job: Definition) -> Definition:
+def with_default_umask(job: JobDefinition) -> JobDefinition:
     """Let the umask follow the environment, unless this node has the job with that environment already."""
     old = JobUnits.of(job.role).definition()
     if old is not None and old.has_cron_environment == job.has_cron_environment:
@@ -56,18 +56,18 @@ def with_default_umask(job: Definition) -> Definition:
     return job._replace(has_cron_umask=job.has_cron_environment)
 
 
-def plan(wanted: Mapping[str, str]) -> Changes:
+def plan(wanted: Mapping[str, str]) -> FileChanges:
     """Return those of the `wanted` texts, by their paths, that differ from this machine's files."""
-    return Changes({path: text for path, text in wanted.items() if read(path) != text}, [])
+    return FileChanges({path: text for path, text in wanted.items() if read(path) != text}, [])
 
 
-def plan_removal(units: JobUnits) -> Changes:
+def plan_removal(units: JobUnits) -> FileChanges:
     """Return the files of the job that this machine has."""
     names = units.timer, units.marker, _copy_of(units), units.manual, units.service
-    return Changes({}, [path for path in map(path_of, names) if os.path.lexists(path)])
+    return FileChanges({}, [path for path in map(path_of, names) if os.path.lexists(path)])
 
 
-def add(units: JobUnits, changes: Changes) -> bool:
+def add(units: JobUnits, changes: FileChanges) -> bool:
     """Write the units and start the timer, and return whether anything has changed. Raises Unfit.
 
     A run that is under way goes on.
@@ -96,9 +96,9 @@ def copy_drop_ins(units: JobUnits) -> None:
             text += f"# `polity job run` has copied this from {source}.\n{read(source)}\n\n"
     path = path_of(_copy_of(units))
     if text != read(path):
-        apply(Changes({path: ""}, []))
+        apply(FileChanges({path: ""}, []))
         os.chmod(path, 0o600)  # the sources may be closed to other users
-        apply(Changes({path: text}, []))
+        apply(FileChanges({path: text}, []))
         systemd.systemctl("daemon-reload")
 
 
@@ -112,7 +112,7 @@ def _copy_of(units: JobUnits) -> str:
     return f"{units.manual}.d/{DROP_IN}"
 
 
-def remove(units: JobUnits, changes: Changes) -> None:
+def remove(units: JobUnits, changes: FileChanges) -> None:
     """Stop the job on this node, and delete its units and its saved output. Raises Unfit."""
     names = [units.timer, units.marker, units.service, units.manual]
     if present := [name for name in names if path_of(name) in changes.deleted]:
@@ -124,7 +124,7 @@ def remove(units: JobUnits, changes: Changes) -> None:
     shutil.rmtree(units.output_folder, ignore_errors=True)
     if units.definition() is not None:
         with suppress(Unfit):  # a full disk must not prevent the removal
-            apply(Changes({units.removal_note: read(path_of(units.service))}, []))
+            apply(FileChanges({units.removal_note: read(path_of(units.service))}, []))
     apply(changes)
     systemd.systemctl("daemon-reload")
 
@@ -132,4 +132,4 @@ def remove(units: JobUnits, changes: Changes) -> None:
 def end_removal(units: JobUnits) -> None:
     """Delete the note that `remove` has left. Raises Unfit."""
     if os.path.exists(units.removal_note):
-        apply(Changes({}, [units.removal_note]))
+        apply(FileChanges({}, [units.removal_note]))

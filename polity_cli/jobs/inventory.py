@@ -9,7 +9,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.jobs import program
 from polity_cli.jobs.comparison import shared_options
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import zone_named
@@ -25,7 +25,7 @@ def added_jobs(settings: Settings) -> list[WorkReport]:
     return [report_of(job) for job in jobs if job is not None and belongs_to(job, settings)]
 
 
-def report_of(job: Definition) -> WorkReport:
+def report_of(job: JobDefinition) -> WorkReport:
     problems = [problem for problem, _ in problems_of(job)]
     return WorkReport(
         job.role,
@@ -42,7 +42,7 @@ def report_of(job: Definition) -> WorkReport:
     )
 
 
-def belongs_to(job: Definition, settings: Settings) -> bool:
+def belongs_to(job: JobDefinition, settings: Settings) -> bool:
     """Say whether a job uses the polity of these settings.
 
     A machine may have agents of several namespaces, or those of `polity demo`.
@@ -59,7 +59,7 @@ def _serf_port(settings: Settings) -> str:
     return settings.rpc_addr.rpartition(":")[2]
 
 
-def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
+def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
     """Yield what speaks against the job here, each with advice. Only the advice may quote the command."""
     units = JobUnits.of(job.role)
     enable = f"run `systemctl enable --now {units.timer}`"
@@ -77,7 +77,7 @@ def problems_of(job: Definition) -> Iterator[tuple[str, str]]:
         yield "its user does not exist", f"create the user {job.user}"
 
 
-def _may_be_on_shared_disk(job: Definition) -> bool:
+def _may_be_on_shared_disk(job: JobDefinition) -> bool:
     """Say whether the job's files may come with a disk of its service. Only a tie can rule that out."""
     if not job.with_service:
         return False
@@ -88,7 +88,7 @@ def _may_be_on_shared_disk(job: Definition) -> bool:
     return True
 
 
-def _missing_files(job: Definition, units: JobUnits) -> Iterator[tuple[str, str]]:
+def _missing_files(job: JobDefinition, units: JobUnits) -> Iterator[tuple[str, str]]:
     name = job.argv[0]
     may_have_own_path = "/" not in name and units.has_drop_ins()
     if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", program.PATH)):

@@ -75,7 +75,7 @@ class UserLimits(NamedTuple):
     priority: int | None = None
 
 
-class _Match(IntEnum):
+class _UserMatch(IntEnum):
     """How closely a line names a user. A closer line wins, and among equals the later one."""
 
     EVERYBODY = 1
@@ -155,16 +155,16 @@ def _most_open_files() -> int:
     return int(read("/proc/sys/fs/nr_open") or 1 << 20)
 
 
-def _match_of(domain: str, account: pwd.struct_passwd) -> _Match | None:
+def _match_of(domain: str, account: pwd.struct_passwd) -> _UserMatch | None:
     """Say how the first field of a line names the user. On Debian, groups and * do not include root."""
     if domain == account.pw_name or _is_in_range(account.pw_uid, domain):
-        return _Match.USER
+        return _UserMatch.USER
     if account.pw_uid == 0:
         return None
     if domain == "*":
-        return _Match.EVERYBODY
+        return _UserMatch.EVERYBODY
     if domain.startswith("@") and _is_in_group(account, domain[1:]):
-        return _Match.GROUP
+        return _UserMatch.GROUP
     return None
 
 

@@ -40,7 +40,7 @@ class ListedJob(NamedTuple):
     """By node."""
 
 
-class Listing(NamedTuple):
+class JobListing(NamedTuple):
     jobs: list[ListedJob]
     services: dict[str, str]
     """The service of each job that has --with."""
@@ -48,7 +48,7 @@ class Listing(NamedTuple):
     """The nodes whose jobs are not known."""
 
 
-def list_jobs(session: Session, settings: Settings) -> Listing:
+def list_jobs(session: Session, settings: Settings) -> JobListing:
     """Ask all nodes for their jobs. This node's files stand in for its agent. Raises SerfError."""
     work_by_node = {node: report.work for node, report in read_reports(session).items()}
     if session.node not in work_by_node:
@@ -56,7 +56,7 @@ def list_jobs(session: Session, settings: Settings) -> Listing:
     members = {member.name for member in session.members() if member.status != MemberStatus.LEFT}
     all_work = [work for listed in work_by_node.values() for work in listed]
     variants = sorted(_variants_in(work_by_node).items())
-    return Listing(
+    return JobListing(
         jobs=[_listed(variant, failures, session.node) for variant, failures in variants],
         services={work.role: work.with_service for work in all_work if work.with_service},
         silent=sorted(members - work_by_node.keys()),

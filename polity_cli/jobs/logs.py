@@ -6,18 +6,18 @@ from typing import NamedTuple
 from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, State, fetch
+from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, OutputState, fetch
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.slots.runs import SlotRun, read_runs
 from polity_cli.system.clock import Deadline
 
 _WHY_MISSING = {
-    State.PRIVATE: "the output is private: run this command as root on {node}",
-    State.NOT_KEPT: "{node} has not kept this output: try `{journal}` there",
-    State.NOT_ADDED: "{node} has no such job of `polity job add`: see cron's mail or the journal there",
-    State.UNREADABLE: "the agent on {node} cannot read the output: run this command as root there",
-    State.NO_ANSWER: "no agent answers on {node}, which has the output: run this command as root there",
+    OutputState.PRIVATE: "the output is private: run this command as root on {node}",
+    OutputState.NOT_KEPT: "{node} has not kept this output: try `{journal}` there",
+    OutputState.NOT_ADDED: "{node} has no such job of `polity job add`: see cron's mail or the journal there",
+    OutputState.UNREADABLE: "the agent on {node} cannot read the output: run this command as root there",
+    OutputState.NO_ANSWER: "no agent answers on {node}, which has the output: run this command as root there",
 }
 
 
@@ -43,7 +43,7 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
     silent = set[str]()
     journal = JobUnits.of(role).journal_command
     for run in runs:
-        output = Output(State.NO_ANSWER)
+        output = Output(OutputState.NO_ANSWER)
         if not run.node:
             yield AttemptLog(run, output, "the voters no longer know which node ran it")
             continue
@@ -52,7 +52,7 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
             continue
         if run.node not in silent:
             output = fetch(session, settings, run.node, role, run.recorded, Deadline(QUERY_TIMEOUT_S))
-        if output.state is State.NO_ANSWER:
+        if output.state is OutputState.NO_ANSWER:
             silent.add(run.node)
         yield AttemptLog(
             run, output, _WHY_MISSING.get(output.state, "").format(node=run.node, journal=journal)

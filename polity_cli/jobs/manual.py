@@ -31,7 +31,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
 _FOLDER = "/run/polity-job-manual"
-_LOOK_S = 0.1
+_POLL_S = 0.1
 """A person does not notice this delay after the job's end, or after Ctrl-C."""
 
 
@@ -117,7 +117,7 @@ def _follow(unit: str, pipe: int, show: Callable[[bytes], object], stop: Stop) -
     running = run_in_thread("job", partial(systemd.run, "systemctl", "start", "--", unit, timeout_s=None))
     while not stop.is_set():
         has_ended = running.done()
-        if select.select([pipe], [], [], _LOOK_S)[0]:
+        if select.select([pipe], [], [], _POLL_S)[0]:
             show(os.read(pipe, 1 << 16))
         # `systemctl start` returns early if somebody stops the unit.
         elif has_ended and _is_down(unit):

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import belongs_to
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.system import files
@@ -28,7 +28,7 @@ _TOPIC = "output"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 
 
-class State(StrEnum):
+class OutputState(StrEnum):
     SHOWN = "shown"
     PRIVATE = "private"
     NOT_KEPT = "not_kept"
@@ -40,7 +40,7 @@ class State(StrEnum):
 class Output(NamedTuple):
     """The end of an attempt's output. `size` counts all bytes that the attempt has written."""
 
-    state: State
+    state: OutputState
     tail: bytes = b""
     size: int = 0
 
@@ -52,12 +52,12 @@ class Output(NamedTuple):
     def of(body: Body | None) -> "Output":
         """Read a saved file or another node's answer, either of which may be damaged."""
         match body:
-            case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(State):
-                return Output(State(state), tail[-TAIL_BYTES:], max(size, len(tail)))
-        return Output(State.UNREADABLE)
+            case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(OutputState):
+                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)))
+        return Output(OutputState.UNREADABLE)
 
 
-def save(job: Definition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
+def save(job: JobDefinition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
     """Save an attempt's output, and delete the oldest. `slot` names the attempt too. Raises OSError."""
     folder = Path(JobUnits.of(job.role).output_folder)
     for each in (folder.parent, folder):
@@ -67,7 +67,7 @@ def save(job: Definition, state_dir: str, slot: str, tail: bytes, size: int) -> 
     others.sort(key=os.path.getmtime, reverse=True)
     for old in others[KEPT_ATTEMPTS - 1 :]:
         old.unlink()
-    output = Output(State.PRIVATE if job.is_private else State.SHOWN, tail, size)
+    output = Output(OutputState.PRIVATE if job.is_private else OutputState.SHOWN, tail, size)
     files.replace(str(folder / slot), encode(output._asdict()), 0o600)
     if not job.is_private:
         with suppress(FileNotFoundError):
@@ -79,19 +79,19 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
     units = JobUnits.of(role)
     job = units.definition()
     if job is None or not belongs_to(job, settings):
-        return Output(State.NOT_ADDED)
+        return Output(OutputState.NOT_ADDED)
     if job.is_private and not with_private:
-        return Output(State.PRIVATE)
+        return Output(OutputState.PRIVATE)
     if not _SLOT.fullmatch(slot):
-        return Output(State.NOT_KEPT)
+        return Output(OutputState.NOT_KEPT)
     try:
         output = Output.of(decode(Path(units.output_folder, slot).read_bytes()))
     except FileNotFoundError:
-        return Output(State.NOT_KEPT)
+        return Output(OutputState.NOT_KEPT)
     except OSError:
-        return Output(State.UNREADABLE)
-    if output.state is State.PRIVATE:
-        return output._replace(state=State.SHOWN) if with_private else Output(State.PRIVATE)
+        return Output(OutputState.UNREADABLE)
+    if output.state is OutputState.PRIVATE:
+        return output._replace(state=OutputState.SHOWN) if with_private else Output(OutputState.PRIVATE)
     return output
 
 
@@ -111,10 +111,10 @@ def fetch(
 
     On its own node, the file's permissions decide first, and no agent is needed.
     """
-    found = Output(State.NO_ANSWER)
+    found = Output(OutputState.NO_ANSWER)
     if node == session.node:
         found = read(settings, role, slot, with_private=True)
-    if found.state is not State.SHOWN:
+    if found.state is not OutputState.SHOWN:
         for _, answer in session.ask_agents([node], _TOPIC, {"role": role, "slot": slot}, deadline):
             found = Output.of(answer)
     return found

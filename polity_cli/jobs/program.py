@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.environment import system_variables
 from polity_cli.jobs.limits import Limit, limits_of, own_limit
 from polity_cli.jobs.umask import cron_umask
@@ -29,7 +29,7 @@ def account_of(user: str) -> pwd.struct_passwd:
         ) from None
 
 
-def command_of(job: Definition) -> tuple[str, ...]:
+def command_of(job: JobDefinition) -> tuple[str, ...]:
     """Return the command by which root runs the job. Each tool in it replaces itself by the next.
 
     Only root can raise limits, so they come first. The variables come last, so that no LD_PRELOAD reaches a
@@ -109,7 +109,7 @@ def _tool(name: str) -> str:
     return shutil.which(name, path=PATH) or f"/usr/bin/{name}"
 
 
-def check_startable(job: Definition) -> None:
+def check_startable(job: JobDefinition) -> None:
     """Raise PolityError if the job's command cannot start, because a failed start uses up a slot.
 
     The program is sought in the PATH of --env, or else in that of this process.

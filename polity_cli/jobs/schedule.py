@@ -64,27 +64,27 @@ class Schedule(NamedTuple):
         return time.astimezone(self.tzinfo).strftime("%a %Y-%m-%d %H:%M %Z")
 
 
-class Effect(StrEnum):
+class ScheduleEffect(StrEnum):
     NONE = "none"
     EXTRA = "extra_run"
     SKIPPED = "skipped_run"
 
 
-def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> Effect:
+def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> ScheduleEffect:
     """Compare the pause across the change with the pauses that each schedule has by itself."""
     last_run = old.latest(now)
     dropped_run = old.next(now)
     passed_time = new.latest(now)
     first_run = new.next(now)
     if first_run == dropped_run or last_run == passed_time:
-        return Effect.NONE
+        return ScheduleEffect.NONE
     shorter, longer = sorted([dropped_run - last_run, first_run - passed_time])
     pause = first_run - last_run
     if pause <= shorter / 2 or _share_a_period(last_run, first_run, shorter, new.tzinfo):
-        return Effect.EXTRA
+        return ScheduleEffect.EXTRA
     if pause >= longer + shorter / 2 or _share_a_period(passed_time, dropped_run, shorter, new.tzinfo):
-        return Effect.SKIPPED
-    return Effect.NONE
+        return ScheduleEffect.SKIPPED
+    return ScheduleEffect.NONE
 
 
 def _share_a_period(one: datetime, other: datetime, interval: timedelta, zone: tzinfo) -> bool:

@@ -15,7 +15,7 @@ from glob import glob
 from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import PATH
 from polity_cli.system import systemd
@@ -88,15 +88,15 @@ class JobUnits(NamedTuple):
     def has_drop_ins(self) -> bool:
         return os.path.isdir(path_of(f"{self.service}.d"))
 
-    def definition(self) -> Definition | None:
+    def definition(self) -> JobDefinition | None:
         """Read the job from its service. Returns None if that is missing, or not as polity wrote it."""
         return _definition_in(path_of(self.service))
 
-    def removed_definition(self) -> Definition | None:
+    def removed_definition(self) -> JobDefinition | None:
         """Read the job whose removal was cut short, if any."""
         return _definition_in(self.removal_note)
 
-    def files(self, job: Definition, polity: Sequence[str]) -> dict[str, str]:
+    def files(self, job: JobDefinition, polity: Sequence[str]) -> dict[str, str]:
         """Return the text of each unit by its path. `polity` starts this program. Raises BadInput."""
         supervise = [*polity, "job", "supervise"]
         by_timer = command_line([*supervise, *job.words()])
@@ -108,7 +108,7 @@ class JobUnits(NamedTuple):
             path_of(self.service): self._service_text(job, polity[0], f"Type=exec\nExecStart={by_timer}"),
         }
 
-    def timer_text(self, job: Definition) -> str:
+    def timer_text(self, job: JobDefinition) -> str:
         """Return the text of the timer. Raises BadInput."""
         lines = on_calendar(job.schedule, datetime.fromtimestamp(job.since, UTC))
         times = "\n".join(f"OnCalendar={line}" for line in lines)
@@ -124,7 +124,7 @@ AccuracySec=1s
 WantedBy=timers.target
 """
 
-    def _service_text(self, job: Definition, program: str, start: str) -> str:
+    def _service_text(self, job: JobDefinition, program: str, start: str) -> str:
         stop_s = _STOP_S + float(job.options.get("kill_grace", 0))
         return f"""{_HEAD}[Unit]
 Description=polity: the job {self.name}
@@ -170,6 +170,6 @@ def path_of(name: str) -> str:
     return f"{systemd.FOLDER}/{name}"
 
 
-def _definition_in(path: str) -> Definition | None:
+def _definition_in(path: str) -> JobDefinition | None:
     found = re.search(r"\nExecStart=(.*)", read(path))
-    return Definition.of(words_of(found[1])) if found else None
+    return JobDefinition.of(words_of(found[1])) if found else None

@@ -23,7 +23,7 @@ from polity_cli.units import job_lock
 from polity_cli.units.tie import Tie
 from polity_cli.wire.report import NodeReport, Phase
 
-_LOOK_S = 0.5
+_POLL_S = 0.5
 """A job that works on the service's disk delays the take-over until it is stopped."""
 _STILL_HERE = {Phase.UP, Phase.STARTING}
 """A member that restarts on its node is starting, and so is one that is stopped while the job runs."""
@@ -35,7 +35,7 @@ class OwnService:
     def __init__(self, role: str) -> None:
         self._role = role
         self._restarts = 0
-        """How many restarts after a crash the service had at the latest look. Old ones drop out."""
+        """How many restarts after a crash the service had at the latest poll. Old ones drop out."""
 
     def check_up(self, session: Session, *, names_other_nodes: bool) -> None:
         """Raise NotFit unless this node's agent reports the service as up. Raises PolityError."""
@@ -72,7 +72,7 @@ class OwnService:
         """Like `why_gone`, but keep looking for a while."""
         deadline = Deadline(limit_s)
         while not (why := self.why_gone(client)) and deadline.left_s():
-            sleep(min(_LOOK_S, deadline.left_s()))
+            sleep(min(_POLL_S, deadline.left_s()))
         return why
 
     @contextmanager
@@ -90,7 +90,7 @@ class OwnService:
         ended = Stop()
 
         def watch() -> None:
-            while not ended.wait(_LOOK_S):
+            while not ended.wait(_POLL_S):
                 why = self.why_gone(client)
                 if why and not ended.is_set():
                     on_gone(why)

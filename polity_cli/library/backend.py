@@ -28,7 +28,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 
 
-class Place(NamedTuple):
+class GivenSettings(NamedTuple):
     """The settings that a program has given."""
 
     rpc_addr: str | None = None
@@ -45,7 +45,7 @@ class Backend:
         self._is_callers_serf = is_callers_serf
 
     @staticmethod
-    def open(place: Place, serf: SerfClient | None) -> "Backend":
+    def open(place: GivenSettings, serf: SerfClient | None) -> "Backend":
         """Read the settings, and connect to nothing yet. With `serf`, the configuration names no cluster."""
         if serf is None:
             return Backend(Client(settings.load(**place._asdict()), is_service=True))

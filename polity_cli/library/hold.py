@@ -32,10 +32,10 @@ from polity_cli.library.validity import Validity
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Order
+from polity_cli.run.holder import HolderOrder
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.work import Ended, Work
+from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
 from polity_cli.system.clock import boottime_s
@@ -90,7 +90,7 @@ class Hold:
         self._kills = kill
         self._pid = 0
         self._frontend = Frontend(Stop(closed), log)
-        self._run = Run(job, Work(), client, self._frontend)
+        self._run = Run(job, RunWork(), client, self._frontend)
         self._validity = Validity(log)
         self._confirmer: Confirmer | None = None
         self._held: HeldRole | None = None
@@ -240,9 +240,11 @@ class Hold:
                 hint="a hold is not re-entrant: leave the outer block first",
             )
         outer = [
-            it._validity for it in list(_open_holds) if it._key[:2] == self._key[:2] and it._is_around(task)
+            hold._validity
+            for hold in list(_open_holds)
+            if hold._key[:2] == self._key[:2] and hold._is_around(task)
         ]
-        self._run.is_nested = lambda: any(it.may_work for it in outer)
+        self._run.is_nested = lambda: any(validity.may_work for validity in outer)
 
     def _is_around(self, task: "asyncio.Task[object] | None") -> bool:
         """Whether this hold cannot end while the calling thread, or this task of it, waits."""
@@ -358,7 +360,7 @@ class Hold:
         limit_s = boottime_s() + (self._job.wait_for_s if self._job.wait else 0)
         held = self._run.acquire()
         # The lease may be over already, and a successor at work.
-        while held.new_holder().step(boottime_s()) is not Order.GO_ON:
+        while held.new_holder().step(boottime_s()) is not HolderOrder.GO_ON:
             took_s = boottime_s() - held.confirmed_s
             late = NoQuorum(
                 f"the voters took {took_s:.1f} s to confirm {self.role}, and the grace is {grace_s:g} s",

@@ -13,7 +13,7 @@ from math import inf
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Holder, Order
+from polity_cli.run.holder import Holder, HolderOrder
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread, start_thread_atomically
@@ -87,7 +87,7 @@ class Validity:
             order, notices = holder.step(boottime_s()), holder.take_notices()
             if self._timer is not None:
                 self._timer.set(holder.kill_at_s)
-            if order is not Order.GO_ON:
+            if order is not HolderOrder.GO_ON:
                 self.why = holder.lost
                 self.lost.set()
                 self.over.set()
@@ -95,7 +95,7 @@ class Validity:
         for notice in notices if self._log().isEnabledFor(logging.DEBUG) else ():
             with suppress(RuntimeError):
                 start_thread_atomically("polity notice", self._log().debug, "%s", notice.text)
-        if order is not Order.GO_ON:
+        if order is not HolderOrder.GO_ON:
             callbacks, self._callbacks = self._callbacks, []
             try:
                 start_thread_atomically("polity loss", self._report_loss, held, callbacks)

@@ -114,4 +114,6 @@ class _Rewording(logging.LoggerAdapter[logging.Logger]):
     """For the voter, which logs the hints of its ledger's errors."""
 
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
-        self.logger.log(level, msg, *(reworded(it) if isinstance(it, str) else it for it in args), **options)
+        self.logger.log(
+            level, msg, *(reworded(arg) if isinstance(arg, str) else arg for arg in args), **options
+        )

@@ -17,7 +17,7 @@ from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.rollback import remove_mark
 
 
-class Admission:
+class DrainAdmission:
     """Takes the mark of `node`. Without a `reason` of its own, it keeps that of an earlier drain."""
 
     def __init__(self, node: str, reason: str, objections: Objections, *, force: bool) -> None:

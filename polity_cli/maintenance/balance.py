@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 
-class Options(NamedTuple):
+class SeatOptions(NamedTuple):
     """Where a service's seats are, and where else they may go. A `home` is one of these nodes."""
 
     holders: frozenset[str]
@@ -42,7 +42,7 @@ class _Route(NamedTuple):
     pushes: tuple[Move, ...] = ()
 
 
-def plan(services: Mapping[str, Options], staying: Mapping[str, int]) -> list[Move]:
+def plan(services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> list[Move]:
     """Return the moves, those to a home first. `staying` counts each node's seats that cannot move."""
     placement = _Placement(services, staying)
     for role, options in sorted(services.items()):
@@ -61,7 +61,7 @@ def plan(services: Mapping[str, Options], staying: Mapping[str, int]) -> list[Mo
 class _Placement:
     """The best placement of the seats that were added so far. `nodes` leaves out the homes."""
 
-    def __init__(self, services: Mapping[str, Options], staying: Mapping[str, int]) -> None:
+    def __init__(self, services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> None:
         self.nodes: dict[str, set[str]] = {role: set() for role in sorted(services)}
         self._services = services
         self._load = Counter(staying) + Counter(options.home for options in services.values() if options.home)

@@ -25,7 +25,7 @@ class Departure(NamedTuple):
     start_by: Deadline | None = None
 
 
-class Departures:
+class LeavingCommands:
     """The commands of `node`, each known by its role and term. `under_way` has those that are awaited now."""
 
     def __init__(self, node: str, services: MovedServices) -> None:

@@ -15,8 +15,8 @@ from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, Pinned
-from polity_cli.maintenance.admission import Admission
-from polity_cli.maintenance.evacuation import Evacuation, Orders, check_none_elected
+from polity_cli.maintenance.admission import DrainAdmission
+from polity_cli.maintenance.evacuation import DrainRequest, Evacuation, check_none_elected
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.objections import MUST_STAY_UP, NOT_DRAINED, Objections, check_dispensable
 from polity_cli.maintenance.patience import Patience, soon
@@ -49,7 +49,7 @@ class Drain:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
         patience.until(self._find_node)
         objections = self._new_objections()
-        admission = Admission(self.node, self._reason, objections, force=self._force)
+        admission = DrainAdmission(self.node, self._reason, objections, force=self._force)
         try:
             if not self._force:
                 patience.until(self._check_movable)
@@ -67,11 +67,11 @@ class Drain:
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
 
-    def _evacuate(self, patience: Patience, admission: Admission, objections: Objections) -> None:
+    def _evacuate(self, patience: Patience, admission: DrainAdmission, objections: Objections) -> None:
         services = self._new_services()
         if admission.is_repeated and not self._force:
             patience.until(services.adopt_earlier_moves)
-        orders = Orders(self.node, admission.reason, self._force, self.kept)
+        orders = DrainRequest(self.node, admission.reason, self._force, self.kept)
         evacuation = self._new_evacuation(orders, objections, services)
         patience.until(evacuation.step)
         self.moved = evacuation.moved
@@ -98,7 +98,9 @@ class Drain:
     def _new_services(self) -> MovedServices:
         return MovedServices(self.node)
 
-    def _new_evacuation(self, orders: Orders, objections: Objections, services: MovedServices) -> Evacuation:
+    def _new_evacuation(
+        self, orders: DrainRequest, objections: Objections, services: MovedServices
+    ) -> Evacuation:
         return Evacuation(orders, objections, services, self._lapses)
 
 

@@ -18,7 +18,7 @@ from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import Arrival
-from polity_cli.maintenance.departures import Departure, Departures
+from polity_cli.maintenance.departures import Departure, LeavingCommands
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.objections import NOT_DRAINED, Objections
 from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
@@ -33,7 +33,7 @@ from polity_cli.system.clock import Deadline
 _MOVE_ELECTED = "give each role to another node with `polity transfer`, or empty them with --force"
 
 
-class Orders(NamedTuple):
+class DrainRequest(NamedTuple):
     """What a user has asked of a drain. `kept` is a role and a term to leave alone."""
 
     node: str
@@ -46,7 +46,7 @@ class Evacuation:
     """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
 
     def __init__(
-        self, orders: Orders, objections: Objections, services: MovedServices, lapses: Lapses
+        self, orders: DrainRequest, objections: Objections, services: MovedServices, lapses: Lapses
     ) -> None:
         self.moved: list[str] = []
         self._orders = orders
@@ -54,13 +54,13 @@ class Evacuation:
         self._objections = objections
         self._services = services
         self._lapses = lapses
-        self._departures = Departures(orders.node, services)
+        self._departures = LeavingCommands(orders.node, services)
         self._standbys: dict[str, Standbys] = {}
 
-    def step(self, session: Session, *, is_second_look: bool = False) -> Obstacle | None:
+    def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
         """Look at the node, and move one role. Returns None if the node is empty, or a service has failed.
 
-        The node is empty when two looks in a row find the mark and no work. A look takes time, and work that
+        The node is empty when two passes in a row find the mark and no work. A pass takes time, and work that
         ends during the first may have left a nested run (`run/nesting.py`).
         """
         obstacle = self._departures.await_all(session)
@@ -70,7 +70,7 @@ class Evacuation:
         held = self._note_held(session, tenures)
         if not held and (obstacle := self._blocked(session, tenures)):
             return obstacle
-        if not is_second_look:
+        if not is_second_pass:
             obstacle = self._services.await_arrivals(session, is_last=not held)
             if obstacle or self._services.failure:
                 return obstacle
@@ -78,8 +78,8 @@ class Evacuation:
             return self._move_one(session, held, tenures)
         if obstacle := self._departures.find_straggler(session, tenures, self._orders.kept):
             return obstacle
-        if not is_second_look:
-            return self.step(session, is_second_look=True)
+        if not is_second_pass:
+            return self.step(session, is_second_pass=True)
         return self._objections.to_switching_off(session, tenures)
 
     def _note_held(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:

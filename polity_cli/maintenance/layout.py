@@ -12,7 +12,7 @@ from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.consensus.uses import uses_in
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.maintenance.balance import Move, Options
+from polity_cli.maintenance.balance import Move, SeatOptions
 from polity_cli.maintenance.patience import soon
 from polity_cli.run.spread import priority_of, services_in
 from polity_cli.transport.port import ANSWER_S
@@ -24,7 +24,7 @@ class Layout:
 
     def __init__(self, session: Session, settled: Collection[str]) -> None:
         self.tenures = session.holders(deadline=soon())
-        self.options: dict[str, Options] = {}
+        self.options: dict[str, SeatOptions] = {}
         """By role, for the seats that may move."""
         self.staying: Counter[str] = Counter()
         """How many of the other seats each node has."""
@@ -84,7 +84,9 @@ class Layout:
             return
         home = self._reachable_home(role, holders.values(), standbys)
         targets = self._targets(role, movable, standbys, home)
-        self.options[role] = Options(frozenset(movable), targets, home if home in movable | targets else None)
+        self.options[role] = SeatOptions(
+            frozenset(movable), targets, home if home in movable | targets else None
+        )
 
     def _fit_standbys(self, session: Session, role: str, holders: Collection[str]) -> dict[str, int]:
         """Return the priority of each node that could take the service over."""

@@ -48,7 +48,7 @@ class MovedServices:
         self.failure: Failure | None = None
         self._node = node
         self._serving: dict[str, int] = {}
-        """The term of each service that the node held at the previous look."""
+        """The term of each service that the node held at the previous poll."""
         self._returned: dict[str, Arrival] = {}
         """The services that had left the node, and whose role it holds again."""
         self._settled: set[str] = set()

@@ -89,7 +89,7 @@ class Pause:
         return first_obstacle(self._take(session, seat) for seat in others)
 
     def _take(self, session: Session, seat: str) -> Obstacle | None:
-        """Pause one seat. Reading first saves the voters a commit for each look at a job in progress."""
+        """Pause one seat. Reading first saves the voters a commit for each poll of a job in progress."""
         tenure = session.tenure_of(seat, deadline=soon())
         if tenure.is_vacant:
             outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=soon())

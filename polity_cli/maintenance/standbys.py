@@ -29,7 +29,7 @@ _HOOKS_ASK_AGAIN_S = 10.0
 """Hooks bear fewer queries."""
 
 
-class _Reading(NamedTuple):
+class _PlaceReading(NamedTuple):
     """When a voter was asked about a place, and when the place would lapse there at the latest."""
 
     asked_s: float = -inf
@@ -49,7 +49,7 @@ class Standbys:
         role, _ = split_seat(seat)
         self._roles = [role] if role == seat else [role, seat]
         """A run waits for any seat of the role, or for this seat by its name."""
-        self._readings: dict[tuple[str, Place, bytes], _Reading] = {}
+        self._readings: dict[tuple[str, Place, bytes], _PlaceReading] = {}
         """By role, place and voter."""
         self._asked_s = -inf
 
@@ -105,8 +105,8 @@ class Standbys:
         is_renewed = False
         for lease in session.place_leases(role, place, deadline=soon()):
             left_s = lease.left_s if lease.term == place.ticket else 0
-            before = self._readings.get((role, place, lease.voter), _Reading())
-            self._readings[role, place, lease.voter] = _Reading(asked_s, monotonic() + left_s)
+            before = self._readings.get((role, place, lease.voter), _PlaceReading())
+            self._readings[role, place, lease.voter] = _PlaceReading(asked_s, monotonic() + left_s)
             lasts_until_s = asked_s + left_s - 1  # voters round up
             if asked_s < before.asked_s + _QUESTION_S and lasts_until_s > max(before.lapses_s, asked_s):
                 is_renewed = True

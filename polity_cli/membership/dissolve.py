@@ -49,7 +49,7 @@ class Inventory(NamedTuple):
     others: tuple[str, ...]
 
 
-class Kept(NamedTuple):
+class ArchivedFiles(NamedTuple):
     """The files with the old ledger and with the list of its roles."""
 
     ledger: str
@@ -80,7 +80,7 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
 
 
-def leave(ledger: Ledger, node: str, inventory: Inventory) -> Kept:
+def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
     """Write the list of roles, set the ledger aside, and start a new one. Raises Unfit and LedgerError."""
     path = ledger.path
     if reports_on(path, inventory.polity):
@@ -97,7 +97,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> Kept:
             f"{leased_s} s",
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
-    kept = Kept(base, f"{base}.roles.json")
+    kept = ArchivedFiles(base, f"{base}.roles.json")
     report = {
         "node": node,
         "voter": ledger.me().voter.hex(),

@@ -138,7 +138,7 @@ def reconcile(
     enrolled = {e.node for e in electorate.voters}
     absences = _record_absences(session, enrolled, state_dir, now_s())
     # Only the node whose turn has come asks a quorum about drains: each query starts a hook on every node.
-    overdue = frozenset(it for it in absences.over(limits, now_s()) if not seems_drained(session, it))
+    overdue = frozenset(node for node in absences.over(limits, now_s()) if not seems_drained(session, node))
     gone = _confirmed(session, absences, overdue) if can_spare_any(electorate.goal, overdue) else frozenset()
     for node, status, since in absences.seen:
         if node in enrolled:
@@ -175,7 +175,9 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
     """Change the electorate to match the cluster; True if it was changed."""
     # A drained node may be about to reboot, and the other drains have not reckoned with a larger quorum.
     enrolled = {e.node for e in found.electorate.voters}
-    present = (it for it in found.present if it[0] in enrolled or not seems_drained(session, it[0]))
+    present = (
+        voter for voter in found.present if voter[0] in enrolled or not seems_drained(session, voter[0])
+    )
     found = found._replace(present=tuple(present))
     # If removing the absent nodes is not possible, the other changes may still be.
     for removed in (gone, frozenset()):

@@ -59,7 +59,7 @@ class Remembered(NamedTuple):
     promised: str
 
 
-class Memory(NamedTuple):
+class LedgerContent(NamedTuple):
     """The content of a ledger."""
 
     path: str
@@ -75,8 +75,8 @@ class Rescued(NamedTuple):
     `kept` is the path of the old ledger's copy, and `record` is the path of the rescue's record.
     """
 
-    before: Memory
-    after: Memory
+    before: LedgerContent
+    after: LedgerContent
     kept: str
     record: str
 
@@ -106,7 +106,7 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
     return next(iter(found.items()))
 
 
-def show(path: str, node: str) -> Memory:
+def show(path: str, node: str) -> LedgerContent:
     """Read a ledger. Raises Unfit if there is none, or if it belongs to no polity."""
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE):
         return _read_memory(ledger, node)
@@ -204,7 +204,7 @@ def _registers(ledger: Ledger) -> dict[str, Register]:
     return {role: ledger.register(role) for role in (ELECTORATE, *ledger.roles(limit=-1))}
 
 
-def _read_memory(ledger: Ledger, node: str) -> Memory:
+def _read_memory(ledger: Ledger, node: str) -> LedgerContent:
     me = ledger.me()
     if me.polity == NO_POLITY:
         raise Unfit(
@@ -221,14 +221,16 @@ def _read_memory(ledger: Ledger, node: str) -> Memory:
     roles = []
     # A drain or a work lock outlasts a rescue, and would keep a lone survivor idle without a word.
     marks = [
-        it for it in ledger.roles(limit=-1) if is_reserved(it) and rules.newest(ledger.register(it))[0].holder
+        role
+        for role in ledger.roles(limit=-1)
+        if is_reserved(role) and rules.newest(ledger.register(role))[0].holder
     ]
     for role in (*known_roles(ledger), *marks):
         register = ledger.register(role)
         tenure, known = rules.newest(register)
         ballots = str(register.accepted), str(register.promised)
         roles.append(Remembered(role, tenure.holder, tenure.term, known, *ballots))
-    return Memory(ledger.path, node, me, electorate_codec.decode_record(data), tuple(roles))
+    return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), tuple(roles))
 
 
 def _report(done: Rescued, when: str) -> dict[str, object]:

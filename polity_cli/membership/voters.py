@@ -1,6 +1,6 @@
 """Lists the voters and their state, and changes the electorate.
 
-A `Wish` (`consensus/enrolment.py`) says which voters to add or remove, and a `Plan` shows its effect.
+A `Wish` (`consensus/enrolment.py`) says which voters to add or remove, and a `RollPlan` shows its effect.
 Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate at the
 same time. A change under way is completed first, and the wish is then applied to the new electorate.
 """
@@ -86,7 +86,7 @@ class VoterList(NamedTuple):
         return self._replace(voters=tuple(rows))
 
 
-class Plan(NamedTuple):
+class RollPlan(NamedTuple):
     """The effect of a wish: the current and the new roll, and how many voters of each answer now."""
 
     electorate: Electorate
@@ -158,14 +158,14 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     return VoterList(electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present)
 
 
-def plan(wish: Wish, found: VoterList) -> Plan:
+def plan(wish: Wish, found: VoterList) -> RollPlan:
     """The effect of a wish. Raises BadInput if the quorum rule does not fit the new number of voters."""
     electorate = found.electorate
     target = wish.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
     present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
-    return Plan(
+    return RollPlan(
         electorate,
         target,
         tuple(sorted(e.node for e in set(target.voters) - now)),

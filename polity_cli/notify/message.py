@@ -43,7 +43,7 @@ _LEVELS = {
 """The level of a message, by its first entry."""
 
 
-class _Entry(NamedTuple):
+class _MessageEntry(NamedTuple):
     label: _Label
     incident: Incident
 
@@ -95,16 +95,16 @@ def trial(settings: NotifySettings, node: str) -> Message:
     return Message(text, text, "info")
 
 
-def _entries(batch: Sequence[Incident], open_subjects: Collection[str]) -> list[_Entry]:
+def _entries(batch: Sequence[Incident], open_subjects: Collection[str]) -> list[_MessageEntry]:
     """Return the entries of a message, the most urgent first, and each only once.
 
     Both sides of a partition may have begun an incident, and a problem may have come and gone twice.
     """
-    latest: dict[tuple[_Label, str], _Entry] = {}
+    latest: dict[tuple[_Label, str], _MessageEntry] = {}
     for incident in sorted(batch, key=lambda incident: incident.began_at):
         label = _label(incident, open_subjects)
         name = incident.id if label is _Label.MOVED else incident.subject
-        latest[label, name] = _Entry(label, incident)
+        latest[label, name] = _MessageEntry(label, incident)
     urgency = list(_Label)
     return sorted(latest.values(), key=lambda entry: urgency.index(entry.label))
 
@@ -119,7 +119,7 @@ def _label(incident: Incident, open_subjects: Collection[str]) -> _Label:
     return _Label.OK
 
 
-def _texts_that_fit(entries: Sequence[_Entry], settings: NotifySettings, most_bytes: int) -> list[str]:
+def _texts_that_fit(entries: Sequence[_MessageEntry], settings: NotifySettings, most_bytes: int) -> list[str]:
     """Return the texts of the first entries. The very first is cut if it is too long by itself."""
     texts = [_cut(_text(entries[0], settings), most_bytes)]
     for entry in entries[1:]:
@@ -130,17 +130,17 @@ def _texts_that_fit(entries: Sequence[_Entry], settings: NotifySettings, most_by
     return texts
 
 
-def _summary(entries: Sequence[_Entry]) -> str:
+def _summary(entries: Sequence[_MessageEntry]) -> str:
     counts = Counter(entry.label for entry in entries)
     words = ", ".join(f"{count} {label}" for label, count in counts.items())
     return f"And {words}: `polity status --all` lists the problems."
 
 
-def _text(entry: _Entry, settings: NotifySettings) -> str:
+def _text(entry: _MessageEntry, settings: NotifySettings) -> str:
     return "\n    ".join(_line(line, _LINE_BYTES) for line in _lines(entry, settings) if line)
 
 
-def _lines(entry: _Entry, settings: NotifySettings) -> list[str]:
+def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     """Return the lines of an entry. Some may be empty."""
     label, incident = entry
     head = f"[{settings.name}] {label}"

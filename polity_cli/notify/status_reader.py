@@ -10,7 +10,7 @@ from polity_cli.notify.journal import IncidentKind
 from polity_cli.notify.notifier import ROUND_S
 from polity_cli.notify.snapshot import Retries, StatusSnapshot
 from polity_cli.notify.takeovers import take_overs
-from polity_cli.status.status import Status, View
+from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Problem
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
@@ -27,7 +27,7 @@ class StatusReader:
         self._node = node
         self._stop = stop
         self._status = Status(settings, is_constant=True)
-        self._view: View | None = None
+        self._view: StatusView | None = None
         self._reading: Future[StatusSnapshot | None] | None = None
         self._began_s = -inf
         self._due_s = -inf
@@ -64,7 +64,7 @@ class StatusReader:
             self._due_s = monotonic() + _BY_SERF_S
         return self._snapshot_of(view)
 
-    def _snapshot_of(self, view: View) -> StatusSnapshot:
+    def _snapshot_of(self, view: StatusView) -> StatusSnapshot:
         if isinstance(view.error, NotFounded):
             return StatusSnapshot()
         if isinstance(view.error, NoQuorum):
@@ -98,7 +98,7 @@ class StatusReader:
         )
 
 
-def _retries(view: View) -> dict[str, Retries]:
+def _retries(view: StatusView) -> dict[str, Retries]:
     """Return each job's options for retries.
 
     If nodes differ, the node with the most retries decides, because any node may make the next attempt.
@@ -112,13 +112,13 @@ def _retries(view: View) -> dict[str, Retries]:
     return by_job
 
 
-def _count_voters(view: View) -> int:
+def _count_voters(view: StatusView) -> int:
     """Return the number of voters. If two polities meet, that is unknown, and all nodes count."""
     electorate = view.data["electorate"]
     return int(electorate["population"]) if electorate else len(view.data["nodes"])
 
 
-def _has_hooks(view: View) -> bool:
+def _has_hooks(view: StatusView) -> bool:
     """Whether a voter answers, but sends no report."""
     electorate = view.data["electorate"]
     if view.work is None or electorate is None:

@@ -36,7 +36,7 @@ _RUNS_RETURN_S = 10.0
 Reply = Callable[[Body], object]
 
 
-class _Entry(NamedTuple):
+class _BoardEntry(NamedTuple):
     work: WorkReport
     since_s: float
     reply: Reply
@@ -52,7 +52,7 @@ class Board:
         self.notify_error: Callable[[], str] = lambda: ""
         self._lock = threading.Lock()
         self._started_s = monotonic()
-        self._entries: dict[object, _Entry] = {}
+        self._entries: dict[object, _BoardEntry] = {}
         self._remembered: dict[str, WorkReport] = {}
         self._found = NodeReport()
         self._log_level = ""
@@ -82,7 +82,7 @@ class Board:
             self._settle([self._entries[key]] if key in self._entries else [])
             self._remember(work)
             if work.kind == Kind.SERVICE:
-                self._entries[key] = _Entry(work, monotonic() - work.phase_s, reply)
+                self._entries[key] = _BoardEntry(work, monotonic() - work.phase_s, reply)
                 self._update_runs()
 
     def _remember(self, told: WorkReport) -> None:
@@ -119,7 +119,7 @@ class Board:
             if not members.isdisjoint(work.members):
                 del self._remembered[role]
 
-    def _settle(self, entries: Iterable[_Entry]) -> None:
+    def _settle(self, entries: Iterable[_BoardEntry]) -> None:
         """A start that has succeeded clears the failure of an earlier one."""
         for work, since_s, *_ in entries:
             if work.phase == Phase.UP and monotonic() >= since_s + STEADY_S and self._failure_of(work.role):
@@ -142,7 +142,7 @@ class Board:
             for entry in self._entries.values():
                 self._reply_to(entry)
 
-    def _reply_to(self, entry: _Entry) -> None:
+    def _reply_to(self, entry: _BoardEntry) -> None:
         reply: dict[str, object] = {"is_unfit": entry.is_unfit}
         if self._log_level and entry.work.origin == Origin.TIE:  # the log of any other run is its user's
             reply["log_level"] = self._log_level
@@ -167,7 +167,7 @@ class Board:
             work = [] if is_stale or roles == [] else list(self._work())  # the asker comes again
         if isinstance(roles, list):
             wanted = {role for role in roles[:MOST_WORK] if isinstance(role, str)}
-            work = [it for it in work if it.role in wanted]
+            work = [item for item in work if item.role in wanted]
         return self._found._replace(
             version=__version__,
             can_reload=True,
@@ -241,4 +241,4 @@ class Board:
 
     def restore(self, saved: Iterable[WorkReport]) -> None:
         with self._lock:
-            self._remembered = {it.role: it for it in saved} | self._remembered
+            self._remembered = {item.role: item for item in saved} | self._remembered

@@ -21,8 +21,8 @@ from polity_cli.transport.questions import decode, encode
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, ledger_path
 from polity_cli.wire.report import NodeReport, WorkReport
 
-_LOOK_S = 10.0
-"""How soon a standby with a full disk steps back, although nobody asks. A look writes nothing."""
+_POLL_S = 10.0
+"""How soon a standby with a full disk steps back, although nobody asks. A poll writes nothing."""
 _SERF_LIMIT_S = 0.5
 """A wrong address of Serf must not look like a disk that hangs."""
 _FULL_BYTES = 64 << 10
@@ -59,7 +59,7 @@ class Inspector:
                 if self._board.is_inspection_due or report_on_space(self._folder).write_error:
                     self._board.inspect(self._look)
                 self._save()
-                woken.wait(_LOOK_S)
+                woken.wait(_POLL_S)
             self._save()
 
     def _look(self) -> NodeReport:
@@ -91,7 +91,7 @@ class Inspector:
 
     def _save(self) -> None:
         if (remembered := self._board.remembered()) != self._saved:
-            with suppress(OSError):  # the next look tries again
+            with suppress(OSError):  # the next poll tries again
                 files.replace(self._path, encode(NodeReport(work=tuple(remembered.values())).data()), 0o600)
                 self._saved = remembered
 

@@ -16,7 +16,7 @@ from polity_cli.run.reasons import RUN_STARTS, lease_over
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
-from polity_cli.run.takeover import HolderState, HolderWatch, seems_alive
+from polity_cli.run.takeover import HolderWatch, LeaseVerdict, seems_alive
 from polity_cli.system.clock import Deadline
 
 
@@ -120,21 +120,21 @@ class Candidacy:
         if job.is_skipped_in(held):
             raise slot_paused(job)
         state = self._judge_holder(session, job, held)
-        if state is HolderState.LAPSED and _may_take_over(job, held):
+        if state is LeaseVerdict.LAPSED and _may_take_over(job, held):
             return self._take_over(session, job, lock, held)
         self.lost_in = held
-        is_in_doubt = state is HolderState.UNKNOWN and self._is_worth_a_retry(session, job, held)
+        is_in_doubt = state is LeaseVerdict.UNKNOWN and self._is_worth_a_retry(session, job, held)
         raise lost_to(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
 
-    def _judge_holder(self, session: Session, job: Job, held: Tenure) -> HolderState:
+    def _judge_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
         """Return whether the holder lives. The voters are asked only if the answer matters to this job."""
         if job.role not in self._watches or self._watches[job.role].term != held.term:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
             if _may_spare_slot(job, held):
-                return HolderState.UNKNOWN  # most holders use their slot in a moment
+                return LeaseVerdict.UNKNOWN  # most holders use their slot in a moment
         if _may_take_over(job, held) or (_may_spare_slot(job, held) and not job.wait):
             return self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
-        return HolderState.STAYS
+        return LeaseVerdict.STAYS
 
     def _is_worth_a_retry(self, session: Session, job: Job, held: Tenure) -> bool:
         """Return whether to find out more about a holder in doubt.

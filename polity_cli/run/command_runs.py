@@ -13,7 +13,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.slots.runs import Fate, SlotRun
-from polity_cli.run.work import Ended, Work
+from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.disks import hung_disk
@@ -27,7 +27,7 @@ class RunOutcome(StrEnum):
     RAN = "ran"
 
 
-class Result(NamedTuple):
+class RunResult(NamedTuple):
     """The keys `outcome`, `exit_code` and `reason` of `polity run --report`."""
 
     outcome: RunOutcome
@@ -52,7 +52,7 @@ class CommandRuns:
         self,
         client: Client,
         frontend: Frontend,
-        new_work: Callable[[], Work],
+        new_work: Callable[[], RunWork],
         load_settings: Callable[[], Settings],
         failures: tuple[type[BaseException], ...],
     ) -> None:
@@ -110,17 +110,17 @@ def _slot_run(run: Run, ended: Ended) -> SlotRun:
     return begun.ended(ended.reason, int(now_s))
 
 
-def result_of(ended: Ended) -> Result:
+def result_of(ended: Ended) -> RunResult:
     """Return the result of a run that has held its role."""
     if ended.unstarted:
-        return Result(RunOutcome.NOT_STARTED, ended.code, ended.unstarted)
+        return RunResult(RunOutcome.NOT_STARTED, ended.code, ended.unstarted)
     if ended.lost:
-        return Result(RunOutcome.LOST, ROLE_LOST, ended.lost)
+        return RunResult(RunOutcome.LOST, ROLE_LOST, ended.lost)
     if ended.unhealthy:
-        return Result(RunOutcome.RAN, UNHEALTHY, ended.reason)
+        return RunResult(RunOutcome.RAN, UNHEALTHY, ended.reason)
     if ended.stopped_by or ended.timed_out_s:
-        return Result(RunOutcome.RAN, ended.code, ended.reason)
-    return Result(RunOutcome.RAN, ended.code, "")
+        return RunResult(RunOutcome.RAN, ended.code, ended.reason)
+    return RunResult(RunOutcome.RAN, ended.code, "")
 
 
 def leaves_work_undone(error: PolityError) -> bool:

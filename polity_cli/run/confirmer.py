@@ -19,7 +19,7 @@ from contextlib import closing, suppress
 from functools import partial
 from math import inf
 
-from polity_cli.client.beats import Beat
+from polity_cli.client.beats import SentBeat
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
 from polity_cli.consensus.electorate import Electorate
@@ -277,7 +277,7 @@ class _Beater:
                 role.ask_now(why)
         return min(map(late_s, self.roles), default=inf)
 
-    def _help_during(self, beat: Beat) -> float:
+    def _help_during(self, beat: SentBeat) -> float:
         """Like `_help_late_roles`, by what the agent says about this unanswered beat."""
         if beat.expects_quorum:
             return self._help_late_roles(
@@ -315,7 +315,7 @@ class _Beater:
             return False
         return role.bounds.lease_s <= LONGEST_BEATEN_S
 
-    def _await(self, beat: Beat, asked_s: float, follower: Follower) -> list[RunningLease]:
+    def _await(self, beat: SentBeat, asked_s: float, follower: Follower) -> list[RunningLease]:
         """Wait for the answers to a beat, and return the leases that a quorum has kept."""
         while beat.silent and len(beat.kept()) < len(beat.message.leases):
             roles = self.roles
@@ -333,7 +333,7 @@ class _Beater:
         return beat.kept()
 
 
-def _limit_of_beat_s(beat: Beat, roles: Sequence[Confirmer]) -> float:
+def _limit_of_beat_s(beat: SentBeat, roles: Sequence[Confirmer]) -> float:
     """Return how long to wait for the answers to a beat. The role with the shortest grace decides."""
     bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
     if beat.has_quorum:

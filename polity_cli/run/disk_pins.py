@@ -8,7 +8,7 @@
    the node waits for all earlier work, and confirms the lock.
 
 Every other pin is a transfer, so a disk pin is known by the vacancy that it fills. The mark of request and
-pin says whether they stand in for a pause. Whoever ends such a pin first gives the role back to the pause.
+pin says whether they stand in for a pause. Before such a pin ends, the role goes back to the pause.
 """
 
 from polity_cli.client.session import Session

@@ -28,7 +28,7 @@ UNCONFIRMED = "no quorum has confirmed it for "
 """Starts a reason that logs keep (`reasons.py`), so the text must never change."""
 
 
-class Order(Enum):
+class HolderOrder(Enum):
     GO_ON = "go on"
     STOP = "stop"
     KILL = "kill"
@@ -71,14 +71,14 @@ class Holder:
         """How many health checks in a row have failed."""
         self._failed_rows = 0
 
-    def step(self, now_s: float) -> Order:
+    def step(self, now_s: float) -> HolderOrder:
         """Say what to do now. Call this after each event, and at `wake_s`."""
         self._expire(now_s)
         if now_s >= self._started_s + self._job.max_runtime_s:
             self.stop(now_s)
         if now_s >= self.kill_at_s:
-            return Order.KILL
-        return Order.STOP if self.is_stopping else Order.GO_ON
+            return HolderOrder.KILL
+        return HolderOrder.STOP if self.is_stopping else HolderOrder.GO_ON
 
     def renews(self, now_s: float) -> bool:
         """Whether to renew the lease. This changes nothing, so any thread may ask."""

@@ -23,7 +23,7 @@ _LONGEST_RETRY_S = 10.0
 """The agent looks once a second, and a waiter on another node should not wait long after an outage."""
 
 
-class _Attempts(NamedTuple):
+class _GiveBackAttempts(NamedTuple):
     """How often the agent has tried to give a role back, and when it tries next."""
 
     made: int
@@ -40,7 +40,7 @@ class AbandonedRoles:
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._place = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
-        self._attempts: dict[RunRecord | None, _Attempts] = {}
+        self._attempts: dict[RunRecord | None, _GiveBackAttempts] = {}
         """By the content of each file that a killed run has left."""
 
     def due(self) -> set[str]:
@@ -51,11 +51,13 @@ class AbandonedRoles:
         for role, _, lock in orphans(*self._place):
             record = lock.record()
             delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
-            attempts = earlier.get(record, _Attempts(0, monotonic() + delay_s))
+            attempts = earlier.get(record, _GiveBackAttempts(0, monotonic() + delay_s))
             if monotonic() >= attempts.next_s:
                 roles.add(role)
                 made = attempts.made + 1
-                attempts = _Attempts(made, monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S))
+                attempts = _GiveBackAttempts(
+                    made, monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S)
+                )
             self._attempts[record] = attempts
         return roles
 

@@ -15,7 +15,7 @@ each attempt takes these steps for one seat, which is an ordinary role (`client/
 Whenever this process may hold the role, the run file (`run_locks.py`) names the role. So an agent or
 the next run can give the role back if this process is killed.
 
-This module knows neither terminal nor signals: those belong to the `Frontend` and to the `Work`.
+This module knows neither terminal nor signals: those belong to the `Frontend` and to the `RunWork`.
 """
 
 from collections import Counter
@@ -70,7 +70,7 @@ from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
 from polity_cli.run.use import is_service, record_if_locked_out, record_use, use_of
 from polity_cli.run.waiter import Waiter
-from polity_cli.run.work import Ended, Work
+from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
@@ -95,7 +95,7 @@ class Run:
     def __init__(
         self,
         job: Job,
-        work: Work,
+        work: RunWork,
         client: Client,
         frontend: Frontend,
         load_settings: Callable[[], Settings] | None = None,

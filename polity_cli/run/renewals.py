@@ -8,7 +8,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Holder, Order
+from polity_cli.run.holder import Holder, HolderOrder
 from polity_cli.run.renewer import PolityReplaced
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
@@ -37,14 +37,14 @@ class Renewals:
         self._wake = wake
         self._tolerates = tolerates
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
-        self._order = Order.GO_ON
+        self._order = HolderOrder.GO_ON
 
     def put(self, asked_s: float, answer: Tenure | PolityError) -> None:
         """Queue an answer for the next `step`. Any thread may call this."""
         self._answers.append((asked_s, answer))
         self._wake()
 
-    def step(self) -> Order:
+    def step(self) -> HolderOrder:
         """Pass the queued answers to the holder, and return its order."""
         while self._answers:
             asked_s, answer = self._answers.popleft()
@@ -71,7 +71,7 @@ class Renewals:
         renewals.confirmer.start()
         return renewals
 
-    def _log_order(self, order: Order) -> None:
+    def _log_order(self, order: HolderOrder) -> None:
         holder = self.holder
         logger.debug(
             "%s: the order for the work of term %d is to %s: %s. The lease covers it for %.1f s more",

@@ -26,7 +26,7 @@ from polity_cli.wire.ties import Findings
 _RECONNECT_S = 3.0
 """A restarted agent should soon know its runs."""
 _WITHOUT_AGENT_S = 60.0
-"""The longest pause between two looks for an agent. On a node with a hook, each look costs Serf a call."""
+"""The longest pause between two searches for an agent. On a node with a hook, each one costs Serf a call."""
 
 
 class Reporter:
@@ -171,14 +171,14 @@ class Reporter:
 
     def _stay_connected(self) -> None:
         """Hear the agent's replies, and connect again after its restart, until `close`."""
-        looks = 1
-        while not self._closed.wait(backoff_s(looks, _RECONNECT_S, _WITHOUT_AGENT_S)):
+        searches = 1
+        while not self._closed.wait(backoff_s(searches, _RECONNECT_S, _WITHOUT_AGENT_S)):
             self._reconnect()
             link = self._link
             if link is None:
-                looks += 1
+                searches += 1
                 continue
-            looks = 1
+            searches = 1
             with suppress(OSError, ValueError):  # another thread has closed the link
                 link.wait(_WITHOUT_AGENT_S)
 

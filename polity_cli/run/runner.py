@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 from math import inf
 
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import TOO_OLD, Order
+from polity_cli.run.holder import TOO_OLD, HolderOrder
 from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
@@ -25,7 +25,7 @@ from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.use import is_service
-from polity_cli.run.work import Ended, Work
+from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
@@ -55,8 +55,8 @@ _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 """These signals are passed on to the command."""
 
 
-class SupervisedCommand(Work):
-    """The `Work` of `polity run`: the job's command under a watchdog.
+class SupervisedCommand(RunWork):
+    """The `RunWork` of `polity run`: the job's command under a watchdog.
 
     `cancelled_by` returns the number of a signal that has asked the run to stop, or 0. If this process is
     killed before `close`, the watchdog gives the role back.
@@ -186,7 +186,7 @@ class Runner:
             self._holder.on_checks(self._checker.read(), boottime_s())
         if self._failure:
             self._holder.fail(self._failure, boottime_s())
-        if self._ended is None and self._obey() is Order.KILL:
+        if self._ended is None and self._obey() is HolderOrder.KILL:
             self._check_watchdog(orphans)
         elif orphans.may_be_unrelated and processes.state_of(self._watchdog.pid) not in ("", "Z"):
             orphans.note_unrelated()
@@ -208,7 +208,7 @@ class Runner:
         for event in events.decode().splitlines():
             self._handle_event(*event.split())
 
-    def _obey(self) -> Order:
+    def _obey(self) -> HolderOrder:
         """Pass the holder's order on to the watchdog."""
         holder = self._holder
         order = self._renewals.step()
@@ -217,9 +217,9 @@ class Runner:
             is_new_loss = self._order(WatchdogOrder.STOP)
         else:
             self._order(f"{WatchdogOrder.UNTIL} {holder.deadline_s}")
-            if order is not Order.GO_ON and self._pid:
+            if order is not HolderOrder.GO_ON and self._pid:
                 self._order(WatchdogOrder.END)
-        if order is not Order.GO_ON:
+        if order is not HolderOrder.GO_ON:
             self._stop_checks()
         if holder.is_stopping or self._stopped_by:
             self._held.on_phase(Phase.STOPPING)

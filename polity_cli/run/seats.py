@@ -27,7 +27,7 @@ from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s
 
-LOOK_S = 0.5
+POLL_S = 0.5
 """How often a run looks at what nothing announces, while that matters: a lock, a renewal, Serf's members."""
 DOUBT_S = 1.0
 """Voters show leases in whole seconds, so an earlier question would learn nothing new."""
@@ -250,7 +250,7 @@ class Seats:
         rounds_ahead = ahead // len(seats)
         return max(seat.open_since_s + rounds_ahead * self.election_s, seat.not_before_s), seat.number
 
-    def look_at_s(self) -> float:
+    def poll_at_s(self) -> float:
         """Return when `next_opening` may have another result, although no news has come."""
         now_s = monotonic()
         times_s = [self._read_at_s(), now_s + LONGEST_SLEEP_S]
@@ -258,11 +258,11 @@ class Seats:
             is_held_here = seat.is_held_by(self._node)
             if is_held_here and not self.position.here:
                 # The holder on this node may die, and a run with --keep even ends without any news.
-                times_s.append(now_s + (LOOK_S if seat.last_held.is_leased else LOOK_S / 2))
+                times_s.append(now_s + (POLL_S if seat.last_held.is_leased else POLL_S / 2))
             if seat.is_in_doubt:  # the holder may renew
-                times_s.append(now_s + LOOK_S)
+                times_s.append(now_s + POLL_S)
             if seat.is_open:  # a waiter ahead may fail in Serf
-                times_s.append(now_s + LOOK_S * self.slowness)
+                times_s.append(now_s + POLL_S * self.slowness)
             elif not is_held_here:
                 times_s.append(self._opens_at_s(seat))
         return min(times_s)
@@ -326,7 +326,7 @@ class Seats:
         self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
 
     def _read_at_s(self) -> float:
-        """Return when the hints are due: after their pause, or when a vacancy or a lease needs a look."""
+        """Return when the hints are due: after their pause, or when a vacancy or a lease needs a poll."""
         watched = self.all if self._job.takes_over and self.is_near else ()
         lease_ends_s = [seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_end_news]
         return min(self._read_s + self._read_every_s(), self.unfilled_at_s(), *lease_ends_s)

@@ -61,7 +61,7 @@ def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     }
 
 
-class Succession(NamedTuple):
+class HeirQueue(NamedTuple):
     """The nodes that may inherit a seat, in serving order. `last_ticket` grows when its queue changes."""
 
     seat: str
@@ -69,7 +69,7 @@ class Succession(NamedTuple):
     last_ticket: int
 
 
-def even_heirs(successions: Collection[Succession], own_services: Mapping[str, int]) -> dict[str, str]:
+def even_heirs(successions: Collection[HeirQueue], own_services: Mapping[str, int]) -> dict[str, str]:
     """Return the heir that each seat of one holder should have. `own_services` counts what each node runs.
 
     All heirs compute the same result, so no more of them step back than must. The queues that have changed
@@ -179,7 +179,7 @@ def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
 
 def _successions(
     session: Session, holder: str | None, seats: list[str], uses: Mapping[str, RoleUse], deadline: Deadline
-) -> list[Succession]:
+) -> list[HeirQueue]:
     """Return who would take these seats of `holder` over, as far as anybody would."""
     queues = {}
     for seat in seats:
@@ -193,7 +193,7 @@ def _successions(
         if seat not in uses or uses[seat].seats > 1:
             places = places[:1]  # the queue serves several holders, so it keeps its order
         if places:
-            successions.append(Succession(seat, _first_equals(places), queue.last_ticket))
+            successions.append(HeirQueue(seat, _first_equals(places), queue.last_ticket))
     return successions
 
 

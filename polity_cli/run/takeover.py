@@ -40,7 +40,7 @@ _UNMARKED_FIRST_LEASE_S = 5.0
 """For a holder without the mark. It is never deposed, but may be a run of an earlier version."""
 
 
-class HolderState(Enum):
+class LeaseVerdict(Enum):
     UNKNOWN = "ask again later"
     STAYS = "it renews its lease, or needs none"
     LAPSED = "it is a run, and its lease is over"
@@ -73,7 +73,7 @@ def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
     return any(lease.older_s or (lease.left_s and lease.term == latest_term) for lease in leases)
 
 
-class _Reading(NamedTuple):
+class _LeaseReading(NamedTuple):
     """The seconds that a voter has first shown of a renewal, and when that answer arrived."""
 
     left_s: int
@@ -87,13 +87,13 @@ class HolderWatch:
         self.term = term
         self.has_seen_lease = False
         self._first_lease_s = first_lease_s(bounds)
-        self._readings: dict[tuple[bytes, int], _Reading] = {}
+        self._readings: dict[tuple[bytes, int], _LeaseReading] = {}
         """Of the latest renewal, by voter and epoch."""
         self._renewals: Counter[bytes] = Counter()
         """By voter."""
         self._idle_since_s: float | None = None
 
-    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> HolderState:
+    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
         """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
@@ -101,12 +101,12 @@ class HolderWatch:
         if _may_run(tenure, leases):
             return self._judge_renewals(holders_leases, asked_s, is_alive=seems_alive(session, tenure.holder))
         if holders_leases:
-            return HolderState.LAPSED if lease_is_over(tenure, leases) else HolderState.STAYS
+            return LeaseVerdict.LAPSED if lease_is_over(tenure, leases) else LeaseVerdict.STAYS
         return self._judge_without_lease(tenure, asked_s)
 
     def _judge_renewals(
         self, holders_leases: Collection[Lease], asked_s: float, *, is_alive: bool
-    ) -> HolderState:
+    ) -> LeaseVerdict:
         """Count the holder's renewals while any lease may still run. The holder may have none yet."""
         self.has_seen_lease = True
         self._idle_since_s = None
@@ -114,22 +114,24 @@ class HolderWatch:
             if self._is_renewed(lease, asked_s):
                 self._renewals[lease.voter] += 1
         needed = 1 if is_alive else 2
-        return HolderState.STAYS if max(self._renewals.values(), default=0) >= needed else HolderState.UNKNOWN
+        return (
+            LeaseVerdict.STAYS if max(self._renewals.values(), default=0) >= needed else LeaseVerdict.UNKNOWN
+        )
 
-    def _judge_without_lease(self, tenure: Tenure, asked_s: float) -> HolderState:
+    def _judge_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
         patience_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
         if asked_s - self._idle_since_s < patience_s:
-            return HolderState.UNKNOWN
-        return HolderState.LAPSED if tenure.is_leased else HolderState.STAYS
+            return LeaseVerdict.UNKNOWN
+        return LeaseVerdict.LAPSED if tenure.is_leased else LeaseVerdict.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
         """Return whether a voter shows more time than can be left of its earlier reading."""
         if is_joint_epoch(lease.epoch):
             return False
         key = lease.voter, lease.epoch
-        reading = _Reading(lease.left_s, boottime_s())
+        reading = _LeaseReading(lease.left_s, boottime_s())
         earlier = self._readings.setdefault(key, reading)
         passed_s = int(max(0.0, asked_s - earlier.at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
         if lease.left_s <= max(0, earlier.left_s - passed_s):
@@ -152,4 +154,4 @@ class Lapses:
     def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
         """Return whether a run holds the role whose lease is over. Raises NoQuorum, SerfError."""
         watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
-        return watch.judge(session, role, tenure, deadline) is HolderState.LAPSED
+        return watch.judge(session, role, tenure, deadline) is LeaseVerdict.LAPSED

@@ -37,7 +37,7 @@ class UnfitStandby:
         self._note: UnfitNote | None = None
         """What the voters may still show for `_role`."""
         self._ticket = 0
-        self._look_at_s = -inf
+        self._poll_at_s = -inf
         self._renew_at_s = -inf
 
     @property
@@ -51,9 +51,9 @@ class UnfitStandby:
         """
         if self._has_drain_changed(why):
             self._make_due()  # a rolling reboot waits for this change
-        if not job.wait or monotonic() < self._look_at_s:
+        if not job.wait or monotonic() < self._poll_at_s:
             return
-        self._look_at_s = monotonic() + LONGEST_SLEEP_S
+        self._poll_at_s = monotonic() + LONGEST_SLEEP_S
         with suppress(NoQuorum, NotFounded):
             self._pass_on_seats(session, job, why)
             if is_service(job) and monotonic() >= self._renew_at_s:
@@ -84,7 +84,7 @@ class UnfitStandby:
         return is_drained != was_drained
 
     def _make_due(self) -> None:
-        self._look_at_s = -inf
+        self._poll_at_s = -inf
         self._renew_at_s = -inf
 
     def _new_note(self, session: Session, role: str, why: str) -> UnfitNote:

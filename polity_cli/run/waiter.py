@@ -39,7 +39,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.only_if import CheckFailed
 from polity_cli.run.queue import OwnPlace
 from polity_cli.run.relapse import pause_before
-from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, LOOK_S, Seats, SeatState
+from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, POLL_S, Seats, SeatState
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.run.spread import Heir
@@ -98,7 +98,7 @@ class Waiter:
         """When the node was last found fit."""
         self._pause_until_s = -inf
         """Until then `sleep` ignores news."""
-        self._look_at_s = -inf
+        self._poll_at_s = -inf
         """Until then `sleep` waits for news."""
         self._failed_s = -inf
         """While backing off: when no quorum has answered."""
@@ -199,14 +199,14 @@ class Waiter:
 
     def sleep(self, *, has_role: bool = False) -> None:
         """Sleep until there is a reason to look again. Raises SlotTaken if another run waits in its place."""
-        look_at_s = min(self._look_at_s, self._limit_s)
-        self._look_at_s = -inf
-        if max(look_at_s, self._pause_until_s) <= monotonic():
+        poll_at_s = min(self._poll_at_s, self._limit_s)
+        self._poll_at_s = -inf
+        if max(poll_at_s, self._pause_until_s) <= monotonic():
             return
         self._exit_if_superseded(has_role)
         self._frontend.stop.wait(self._pause_until_s - monotonic())
-        if self._seats is not None and look_at_s > monotonic():
-            self._await_news(self._seats, look_at_s - monotonic())
+        if self._seats is not None and poll_at_s > monotonic():
+            self._await_news(self._seats, poll_at_s - monotonic())
         self._exit_if_superseded(has_role)
 
     def leave_queue(self, session: Session) -> None:
@@ -308,7 +308,7 @@ class Waiter:
             self._failed_s = -inf
             return False
         self._check_limit()
-        self._look_at_s = min(until_s, monotonic() + min(LOOK_S * crowd, LONGEST_SLEEP_S))
+        self._poll_at_s = min(until_s, monotonic() + min(POLL_S * crowd, LONGEST_SLEEP_S))
         return True
 
     def _backoff_s(self, seats: Seats, crowd: float, *, has_agent: bool) -> float:
@@ -326,7 +326,7 @@ class Waiter:
         """Sleep until there is news that concerns this run, but for `timeout_s` at most."""
         follower = self._follow(seats)
         if self._may_miss_news(seats, follower):
-            timeout_s = min(timeout_s, LOOK_S)
+            timeout_s = min(timeout_s, POLL_S)
         is_urgent = seats.is_local and not seats.position.ahead
         until_s = monotonic() + timeout_s
         wake_s = until_s
@@ -373,16 +373,16 @@ class Waiter:
 
     def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
         """Do what is due, until a seat is due or nothing is. Returns that seat's number, or 0."""
-        is_first_look = self._why is None
+        is_first_poll = self._why is None
         while not self._frontend.stop.is_set():
-            if not self._update(session, seats, is_first_look=is_first_look):
+            if not self._update(session, seats, is_first_poll=is_first_poll):
                 return 1  # the election founds the polity, or reports what is missing
             due_s, seat = seats.next_opening(session, self._asked_s)
             now_s = monotonic()
             is_due = now_s >= due_s
 
             # A run that has just arrived, and finds a seat open, saves the messages for a place.
-            skips_queue = is_first_look and is_due and not priority
+            skips_queue = is_first_poll and is_due and not priority
             if self._job.wait and self._place is None and not skips_queue:
                 self._join_queue(session, seats, priority)
                 continue
@@ -414,7 +414,7 @@ class Waiter:
                 continue
 
             count_at_s = inf if self._heir is None else self._heir.wake_at_s
-            self._look_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.look_at_s())
+            self._poll_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.poll_at_s())
             return 0
         return 0
 
@@ -422,7 +422,7 @@ class Waiter:
         """Return whether a seat that is closed now may still open for this run."""
         return self._job.wait or any(seat.is_in_doubt for seat in seats.all)
 
-    def _update(self, session: Session, seats: Seats, *, is_first_look: bool) -> bool:
+    def _update(self, session: Session, seats: Seats, *, is_first_poll: bool) -> bool:
         """Bring the hints and this run's position up to date. Returns False if only an election can tell."""
         try:
             if self._has_hope(seats):
@@ -430,7 +430,7 @@ class Waiter:
         except NotFounded:
             return False
         except NoQuorum:
-            if is_first_look and self._job.seats == 1:
+            if is_first_poll and self._job.seats == 1:
                 return False
             raise
         if self._job.seats > 1 and self._why is None:

@@ -89,7 +89,7 @@ class Ended(NamedTuple):
         return None
 
 
-class Work:
+class RunWork:
     """What a run does while it holds the role. A block of Python needs nothing: its program runs it."""
 
     def check_fit(self, session: Session, job: Job) -> None:

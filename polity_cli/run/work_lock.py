@@ -23,7 +23,7 @@ from polity_cli.run.held_role import HeldRole, check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
 from polity_cli.run.run_locks import RunLock
-from polity_cli.run.takeover import HolderState, HolderWatch
+from polity_cli.run.takeover import HolderWatch, LeaseVerdict
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -34,7 +34,7 @@ _SLOW_POLL_S = 1.0
 """Hooks bear one query a second, and a blocked role may wait for hours."""
 
 
-class _Attempt(NamedTuple):
+class _LockAttempt(NamedTuple):
     """How far a node has come with a lock."""
 
     own: Tenure | None = None
@@ -60,7 +60,7 @@ class WorkLock:
         """
         name = lock_of(seat)
         first_lease = Deadline(self._job.bounds.lease_s)
-        attempt = _Attempt()
+        attempt = _LockAttempt()
         while not stop.is_set():
             pause_s = _SLOW_POLL_S
             try:
@@ -73,11 +73,11 @@ class WorkLock:
                         own = attempt.own
                         wait = wait_for_runs(session, name, own, ended_up_to=own.term, deadline=_soon())
                         if wait.left_s:
-                            attempt = _Attempt(own, wait.node)
+                            attempt = _LockAttempt(own, wait.node)
                         elif held := self._confirm(session, name, own):
                             return held
                         else:  # the lock has moved on, and must be won again
-                            attempt = _Attempt(awaited=wait.node)
+                            attempt = _LockAttempt(awaited=wait.node)
                 on_wait(f"the work may still be on {attempt.awaited or 'another node'}")
             except PolityError as error:
                 on_wait(str(error))
@@ -161,14 +161,14 @@ class WorkLock:
         with self._client.session(stop, QUERY_TIMEOUT_S) as session, session.changing_work_locks():
             yield session
 
-    def _win(self, session: Session, name: str) -> _Attempt:
+    def _win(self, session: Session, name: str) -> _LockAttempt:
         """Try to get a new tenure of the lock. A lock that is pinned to this node keeps its tenure."""
         tenure = session.tenure_of(name, deadline=_soon())
         if tenure.is_pinned and tenure.holder == session.node:
             logger.debug("%s: keeps term %d, because that is pinned to this node", name, tenure.term)
-            return _Attempt(tenure)
+            return _LockAttempt(tenure)
         if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
-            return _Attempt()  # the role is back in its pause, which this node has yet to hear
+            return _LockAttempt()  # the role is back in its pause, which this node has yet to hear
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
@@ -176,14 +176,14 @@ class WorkLock:
                 name, session.node, term=tenure.term, anew=True, leased=self._lapses, deadline=_soon()
             )
         else:
-            return _Attempt(awaited=tenure.holder)
+            return _LockAttempt(awaited=tenure.holder)
         why = "vacant, or this node's" if tenure.holder in (None, session.node) else "past its lease"
         logger.debug(
             "%s: has stood for it, because it was %s (%s): %s", name, why, tenure, outcome.verdict.value
         )
         if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
-            return _Attempt(outcome.tenure)
-        return _Attempt()
+            return _LockAttempt(outcome.tenure)
+        return _LockAttempt()
 
     def _has_lapsed(self, session: Session, name: str, tenure: Tenure) -> bool:
         """Return whether another node's lock needs a lease, and that lease is over."""
@@ -191,7 +191,7 @@ class WorkLock:
             self._watch = HolderWatch(tenure.term, self._job.bounds)
         if not tenure.is_leased:
             return False
-        return self._watch.judge(session, name, tenure, _soon()) is HolderState.LAPSED
+        return self._watch.judge(session, name, tenure, _soon()) is LeaseVerdict.LAPSED
 
     def _confirm(self, session: Session, name: str, tenure: Tenure) -> HeldRole | None:
         """Record a lease, and have a quorum confirm the lock. Returns None if the tenure is over."""

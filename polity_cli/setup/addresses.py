@@ -8,7 +8,7 @@ from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.serf.connection import format_address, parse_address
 
 
-class Address(NamedTuple):
+class GossipAddress(NamedTuple):
     host: str
     port: int = GOSSIP_PORT
 
@@ -21,20 +21,20 @@ class Address(NamedTuple):
         return self.host if self.port == GOSSIP_PORT else str(self)
 
 
-def parse(text: str) -> Address:
+def parse(text: str) -> GossipAddress:
     """Parse HOST or HOST:PORT. Raises BadInput."""
     try:
-        return Address(*parse_address(text, GOSSIP_PORT))
+        return GossipAddress(*parse_address(text, GOSSIP_PORT))
     except BadInput:
         raise BadInput(
             f"{text!r} is not an address", hint="write 10.0.0.1, 10.0.0.1:7946, [fd00::1]:7946 or a host name"
         ) from None
 
 
-def resolve(address: Address) -> Address:
+def resolve(address: GossipAddress) -> GossipAddress:
     """Replace a host name by its IP address, IPv4 first. Raises BadInput."""
     try:
         found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
         raise BadInput(f"cannot look up {address.host}: {error}", hint="give its IP address") from None
-    return Address(str(min(found, key=lambda entry: entry[0])[4][0]), address.port)
+    return GossipAddress(str(min(found, key=lambda entry: entry[0])[4][0]), address.port)

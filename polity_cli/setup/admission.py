@@ -7,7 +7,7 @@ from polity_cli.errors import BadInput, NotFounded, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.setup import scout
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
@@ -15,7 +15,7 @@ from polity_cli.system.interfaces import is_local
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 
 
-class Admission(NamedTuple):
+class JoinAdmission(NamedTuple):
     """`keys` is empty for a cluster without encryption. `members` are the cluster's nodes."""
 
     keys: list[str]
@@ -32,10 +32,10 @@ def current_keys(machine: LocalMachine) -> list[str]:
 def admit(
     machine: LocalMachine,
     node: NodeSetup,
-    seed: Address,
+    seed: GossipAddress,
     given: list[str] | None,
     ask: Callable[[], list[str]],
-) -> Admission:
+) -> JoinAdmission:
     """Find the key for the cluster at `seed`: the `given` keys, else this node's keys, else those of `ask`.
 
     Raises BadInput, SerfError and Unfit.
@@ -49,7 +49,7 @@ def admit(
     known = machine.serf.others if machine.serf else ()
     keys = current_keys(machine)
     if any((member.addr, member.port) == seed and member.status == MemberStatus.ALIVE for member in known):
-        admission = Admission(keys, known)
+        admission = JoinAdmission(keys, known)
     else:
         scout.check_port(seed)
         admission = _try_keys(machine, seed, keys, given, ask)
@@ -60,13 +60,13 @@ def admit(
 
 def _try_keys(
     machine: LocalMachine,
-    seed: Address,
+    seed: GossipAddress,
     keys: list[str],
     given: list[str] | None,
     ask: Callable[[], list[str]],
-) -> Admission:
-    def attempt(tried: list[str]) -> Admission:
-        return Admission(tried, scout.members_at(seed, next(iter(tried), "")))
+) -> JoinAdmission:
+    def attempt(tried: list[str]) -> JoinAdmission:
+        return JoinAdmission(tried, scout.members_at(seed, next(iter(tried), "")))
 
     if keys or machine.is_foreign:
         try:
@@ -100,7 +100,9 @@ def name_taken(node: NodeSetup, host: str) -> BadInput:
     )
 
 
-def _check_polity(machine: LocalMachine, node: NodeSetup, seed: Address, admission: Admission) -> None:
+def _check_polity(
+    machine: LocalMachine, node: NodeSetup, seed: GossipAddress, admission: JoinAdmission
+) -> None:
     namespace = machine.settings.namespace
     everybody = [*admission.members, *([machine.serf.me] if machine.serf else [])]
     if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):

@@ -16,7 +16,7 @@ from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import LocalMachine
@@ -44,7 +44,7 @@ class NewFile(NamedTuple):
     is_for_serf: bool = True
 
 
-class Changes(NamedTuple):
+class SetupChanges(NamedTuple):
     """`files` has only the files that differ. `tags` are polity's tags, and "" removes a tag."""
 
     files: list[NewFile]
@@ -55,7 +55,7 @@ class Changes(NamedTuple):
 
 def plan_changes(
     machine: LocalMachine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
-) -> Changes:
+) -> SetupChanges:
     """`expect` is the number of voters for the founding; 0 keeps it. Raises BadInput and BadConfiguration."""
     settings, config = machine.settings, machine.config
     if settings.rpc_auth and not settings.rpc_auth_file:
@@ -86,7 +86,7 @@ def plan_changes(
         for path, new in serf_files.items()
         for key in _NEED_RESTART
     )
-    return Changes(files, tags, settings, differs or has_new_key or _is_stale(machine, node, keys))
+    return SetupChanges(files, tags, settings, differs or has_new_key or _is_stale(machine, node, keys))
 
 
 def is_public(path: str) -> bool:
@@ -171,7 +171,7 @@ def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) ->
         yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True, is_for_serf=not node.has_agent)
         before += f"rpc_auth_file = {json.dumps(settings.rpc_auth_file)}\n"
     if node.has_http and settings.http is None:
-        after = f'\n[http]\nlisten = "{Address(node.address.host, HTTP_PORT)}"\n'
+        after = f'\n[http]\nlisten = "{GossipAddress(node.address.host, HTTP_PORT)}"\n'
     if before or after:
         yield NewFile(machine.paths.config, before + old + after)
 

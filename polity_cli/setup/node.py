@@ -9,7 +9,7 @@ from polity_cli.doctor.address import configured_address
 from polity_cli.errors import BadInput
 from polity_cli.serf.process import ALL_ADDRESSES
 from polity_cli.setup import addresses, own_address
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.clone import check_identity
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system.interfaces import is_local, own_addresses
@@ -17,7 +17,7 @@ from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.voter.serf_handlers import is_hook_handler
 
 
-class Request(NamedTuple):
+class SetupRequest(NamedTuple):
     """The options of both commands. None keeps what the node has."""
 
     name: str | None = None
@@ -31,14 +31,14 @@ class NodeSetup(NamedTuple):
     """`remarks` tell the operator of choices that may be wrong."""
 
     name: str
-    address: Address
+    address: GossipAddress
     has_agent: bool
     votes: bool
     has_http: bool
     remarks: tuple[str, ...] = ()
 
 
-def decide_node(machine: LocalMachine, request: Request, seed: Address | None) -> NodeSetup:
+def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddress | None) -> NodeSetup:
     """`seed` is the IP address of the node to join. Raises BadInput and Unfit."""
     check_identity(machine, request.name)
     config, namespace = machine.config, machine.settings.namespace
@@ -61,7 +61,7 @@ def decide_node(machine: LocalMachine, request: Request, seed: Address | None) -
     return NodeSetup(name, address, has_agent, votes, request.has_http, remarks)
 
 
-def _stale_listeners(machine: LocalMachine, address: Address) -> Iterator[str]:
+def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[str]:
     """polity leaves the operator's settings alone, even those that still have the node's former address."""
     former = machine.original.address if machine.original else configured_address(machine.config)
     if former and former[0] != address.host:
@@ -86,14 +86,14 @@ def _name(machine: LocalMachine, given: str | None) -> str:
 
 
 def _address(
-    machine: LocalMachine, given: str | None, current: Address | None, seed: Address | None
-) -> Address:
+    machine: LocalMachine, given: str | None, current: GossipAddress | None, seed: GossipAddress | None
+) -> GossipAddress:
     wanted = None if given is None else own_address.by_option(given, current, seed)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):
             raise _conflict("--address", f"has the address {current}")
         return current
-    address = wanted or current or Address(own_address.by_routes(seed))
+    address = wanted or current or GossipAddress(own_address.by_routes(seed))
     if not is_local(address.host):
         raise BadInput(f"this machine does not have the address {address.host}", hint=own_address.choices())
     if (original := machine.original) and original.address and original.address[0] == address.host:
@@ -104,9 +104,9 @@ def _address(
     return address
 
 
-def _current_address(machine: LocalMachine) -> Address | None:
+def _current_address(machine: LocalMachine) -> GossipAddress | None:
     if machine.is_foreign and machine.serf:
-        return Address(machine.serf.me.addr, machine.serf.me.port)
+        return GossipAddress(machine.serf.me.addr, machine.serf.me.port)
     text = machine.config.text("advertise") if machine.is_foreign else ""
     interface = machine.config.text("interface")
     if text := text or machine.config.text("bind") or ("0.0.0.0" if interface else ""):

@@ -11,7 +11,7 @@ from polity_cli.config.environment import config_path
 from polity_cli.config.file import read_config
 from polity_cli.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.jobs.definition import LOCATION, Definition
+from polity_cli.jobs.definition import LOCATION, JobDefinition
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.serf.config import read_serf_config
 from polity_cli.setup.export import AddLine
@@ -53,7 +53,7 @@ def _without_line() -> Iterator[str]:
             yield f"{path_of(units.service)}: `polity job add` did not write it, or it cannot be read"
 
 
-def _jobs() -> Iterator[tuple[JobUnits, Definition]]:
+def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
     for units in JobUnits.all():
         if job := units.definition():
             yield units, job

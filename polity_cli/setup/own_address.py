@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_network
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.setup import addresses
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.system.interfaces import OwnAddress, alternatives, lasting, own_addresses, source_towards
 
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
@@ -15,7 +15,7 @@ _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 _FORMS = "write an address, an interface or a subnet: 10.0.0.1, eth1, 10.0.0.0/24, or with a port eth1:7946"
 
 
-def by_routes(seed: Address | None) -> str:
+def by_routes(seed: GossipAddress | None) -> str:
     """Return the address that leads to `seed`, else that of the default route, else the only one.
 
     Raises BadInput.
@@ -38,7 +38,7 @@ def by_routes(seed: Address | None) -> str:
     return found[0].host
 
 
-def by_option(text: str, current: Address | None, seed: Address | None) -> Address:
+def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | None) -> GossipAddress:
     """Return what --address means on this machine. Of several addresses, the `current` one stays.
 
     Raises BadInput.
@@ -64,7 +64,7 @@ def by_option(text: str, current: Address | None, seed: Address | None) -> Addre
         found = exact  # as `ip address` shows it
     stays = current and any(each.host == current.host for each in found)
     near = next((each.host for each in ((current, seed) if stays else (seed, current)) if each), "0.0.0.0")
-    return Address(_best(found, near).host, port)
+    return GossipAddress(_best(found, near).host, port)
 
 
 def remark(host: str, *, is_guess: bool) -> str:
@@ -88,7 +88,7 @@ def choices() -> str:
     return f"name a lasting address with --address; this machine has {_listed(lasting(own_addresses()))}"
 
 
-def _by_host(text: str, own: list[OwnAddress]) -> Address:
+def _by_host(text: str, own: list[OwnAddress]) -> GossipAddress:
     try:
         address = addresses.resolve(addresses.parse(text))
     except BadInput as error:

@@ -55,7 +55,7 @@ class Standing(NamedTuple):
     expected: int
 
 
-class Readiness:
+class NodeReadiness:
     """`on_wait` gets a line that says what the node waits for. A sole voter founds a polity by itself."""
 
     def __init__(

@@ -18,7 +18,7 @@ from polity_cli.errors import BadInput, SerfError, SerfRequestError, SerfUnreach
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.serf.types import Member
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.keys import WHERE
 from polity_cli.system.interfaces import source_towards
 
@@ -37,12 +37,12 @@ class ClosedPort(SerfUnreachable):
     pass
 
 
-def scout_name(seed: Address) -> str:
+def scout_name(seed: GossipAddress) -> str:
     """Each attempt has the same name, so the attempt that succeeds prunes what the others have left."""
     return f"polity-join-{source_towards(seed.host)}"
 
 
-def check_port(seed: Address) -> None:
+def check_port(seed: GossipAddress) -> None:
     """Raise ClosedPort unless something accepts TCP connections at `seed`."""
     try:
         socket.create_connection(seed, _CONNECT_S).close()
@@ -59,13 +59,13 @@ def check_port(seed: Address) -> None:
         ) from None
 
 
-def members_at(seed: Address, key: str) -> list[Member]:
+def members_at(seed: GossipAddress, key: str) -> list[Member]:
     """Return the members of the cluster of `seed`. `key` is "" for a cluster without encryption.
 
     Raises WrongKey, BadInput and SerfError.
     """
     name = scout_name(seed)
-    with _temporary_agent(name, Address(source_towards(seed.host), 0), key) as serf:
+    with _temporary_agent(name, GossipAddress(source_towards(seed.host), 0), key) as serf:
         try:
             serf.join([str(seed)], timeout_s=_JOIN_S)
         except SerfRequestError as error:
@@ -76,7 +76,7 @@ def members_at(seed: Address, key: str) -> list[Member]:
     return members
 
 
-def join_error(seed: Address, error: SerfRequestError) -> BadInput | SerfError:
+def join_error(seed: GossipAddress, error: SerfRequestError) -> BadInput | SerfError:
     text = " ".join(str(error).split())
     if "could decrypt" in text:
         return WrongKey(f"the cluster at {seed.short} has another key", hint=WHERE)
@@ -94,9 +94,9 @@ def join_error(seed: Address, error: SerfRequestError) -> BadInput | SerfError:
 
 
 @contextmanager
-def _temporary_agent(name: str, bind: Address, key: str) -> Iterator[SerfClient]:
+def _temporary_agent(name: str, bind: GossipAddress, key: str) -> Iterator[SerfClient]:
     with socket.create_server(("127.0.0.1", 0)) as free:
-        rpc_addr = str(Address(*free.getsockname()))
+        rpc_addr = str(GossipAddress(*free.getsockname()))
     token = secrets.token_hex()
     config = {
         "node_name": name,

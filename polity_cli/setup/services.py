@@ -10,7 +10,7 @@ from typing import NamedTuple
 from polity_cli.client.connect import is_agent_up
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
-from polity_cli.setup.files import Changes, NewFile, is_public
+from polity_cli.setup.files import NewFile, SetupChanges, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, processes, systemd
@@ -35,7 +35,7 @@ class Steps(NamedTuple):
     by_hand: list[str]
 
 
-def plan_steps(machine: LocalMachine, node: NodeSetup, changes: Changes) -> Steps:
+def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) -> Steps:
     """Raises Unfit if a unit is masked."""
     steps = Steps([], [], [], [])
     serf, agent = machine.serf_unit, machine.agent_unit
@@ -100,7 +100,7 @@ def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
         ) from None
 
 
-def write_files(machine: LocalMachine, changes: Changes) -> None:
+def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
     """Raises Unfit."""
     serf_uid = _serf_uid(machine)
     folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot

@@ -5,12 +5,12 @@ from contextlib import suppress
 
 from polity_cli.errors import SerfRequestError
 from polity_cli.serf.client import SerfClient
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.admission import name_taken
-from polity_cli.setup.files import Changes
+from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
-from polity_cli.setup.readiness import Readiness, Standing
+from polity_cli.setup.readiness import NodeReadiness, Standing
 from polity_cli.setup.scout import scout_name
 from polity_cli.setup.services import Steps
 from polity_cli.system.systemd import systemctl
@@ -23,10 +23,10 @@ _LOG_S = 0.5
 def start_node(
     machine: LocalMachine,
     node: NodeSetup,
-    changes: Changes,
+    changes: SetupChanges,
     steps: Steps,
-    seed: Address | None,
-    ready: Readiness,
+    seed: GossipAddress | None,
+    ready: NodeReadiness,
 ) -> tuple[Standing, list[str]]:
     """Return the node's standing in the polity, and warnings. Raises PolityError."""
     for words in steps.serf:
@@ -49,8 +49,8 @@ def _meet_others(
     serf: SerfClient,
     machine: LocalMachine,
     node: NodeSetup,
-    seed: Address | None,
-    ready: Readiness,
+    seed: GossipAddress | None,
+    ready: NodeReadiness,
     *,
     has_restarted: bool,
 ) -> None:
@@ -61,7 +61,7 @@ def _meet_others(
         with suppress(SerfRequestError):  # Serf reports a slow broadcast as an error
             serf.force_leave(scout_name(seed), prune=True)
     elif machine.peers:  # a restart forgets the nodes that the operator has joined by hand
-        ready.join(serf, [str(Address(peer.addr, peer.port)) for peer in machine.peers[:3]])
+        ready.join(serf, [str(GossipAddress(peer.addr, peer.port)) for peer in machine.peers[:3]])
 
 
 def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
@@ -72,7 +72,7 @@ def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
             raise name_taken(node, found[1])
 
 
-def _set_tags(serf: SerfClient, machine: LocalMachine, node: NodeSetup, changes: Changes) -> None:
+def _set_tags(serf: SerfClient, machine: LocalMachine, node: NodeSetup, changes: SetupChanges) -> None:
     """Set polity's tags, and restore the tags that a restart has dropped."""
     former = dict(machine.serf.me.tags) if machine.serf else {}
     former.pop(tag_name(changes.settings.namespace), None)  # the agent publishes its own

@@ -12,7 +12,7 @@ from polity_cli.run.reasons import UNBLOCKED, ending_of
 from polity_cli.status.work import HAND_OVER_S
 
 
-class Block(NamedTuple):
+class BlockedPeriod(NamedTuple):
     """A time in which no node could start, because the work might be on `node`. The times are Unix times."""
 
     node: str
@@ -36,14 +36,14 @@ class _Stay(NamedTuple):
 
 def blocks_in(
     role_log: Sequence[HistoryEntry], lock_log: Sequence[HistoryEntry], now: int
-) -> Iterator[Block]:
+) -> Iterator[BlockedPeriod]:
     """Yield the blocks, oldest first. Both logs are newest first."""
     for stay in _stays(lock_log):
         until = None if stay.end is None else stay.end.at
         shortest_s = 1 if stay.was_unblocked else HAND_OVER_S
         later = _terms_after(stay.node, role_log, up_to=(until or now) - shortest_s)
         if later and later[0].at >= stay.since and _has_held_back(stay, later):
-            yield Block(stay.node, later[0].at, until)
+            yield BlockedPeriod(stay.node, later[0].at, until)
 
 
 def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_Stay]:

@@ -34,14 +34,14 @@ class IdleCause(StrEnum):
     """No run has taken a lease since the node got the role."""
 
 
-class _Origin(NamedTuple):
+class _TenureOrigin(NamedTuple):
     """When a tenure started, as a Unix time, and whether it is of a service, or transferred from a run."""
 
     at: int
     is_from_run: bool
 
 
-class _Holding(NamedTuple):
+class _IdleCandidate(NamedTuple):
     role: str
     tenure: Tenure
 
@@ -51,11 +51,11 @@ class IdleRoles:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._idle: dict[_Holding, IdleCause] = {}
+        self._idle: dict[_IdleCandidate, IdleCause] = {}
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
-        self._origins: dict[_Holding, _Origin] = {}
-        self._to_check: dict[_Holding, None] = {}
+        self._origins: dict[_IdleCandidate, _TenureOrigin] = {}
+        self._to_check: dict[_IdleCandidate, None] = {}
         """The tenures to check, the one that has waited longest first."""
 
     def find(
@@ -86,19 +86,19 @@ class IdleRoles:
 
     def _follow(self, tenures: Mapping[str, Tenure]) -> None:
         """Forget the tenures that are over, and put the new ones at the end of the queue."""
-        holdings = (_Holding(role, tenure) for role, tenure in tenures.items())
+        holdings = (_IdleCandidate(role, tenure) for role, tenure in tenures.items())
         current = dict.fromkeys(holding for holding in holdings if self._may_be_idle(holding))
         self._to_check = {holding: None for holding in self._to_check if holding in current} | current
         self._origins = {holding: origin for holding, origin in self._origins.items() if holding in current}
         self._idle = {holding: cause for holding, cause in self._idle.items() if holding in current}
 
-    def _may_be_idle(self, holding: _Holding) -> bool:
+    def _may_be_idle(self, holding: _IdleCandidate) -> bool:
         role, tenure = holding
         if tenure.is_vacant or tenure.is_paused:
             return False
         return role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
 
-    def _first_pass(self, session: Session, deadline: Deadline) -> dict[_Holding, IdleCause]:
+    def _first_pass(self, session: Session, deadline: Deadline) -> dict[_IdleCandidate, IdleCause]:
         """Drop the roles that work again, and return the roles that seem newly idle."""
         suspects = {}
         with suppress(NoQuorum):
@@ -113,7 +113,9 @@ class IdleRoles:
                     suspects[holding] = cause
         return suspects
 
-    def _second_pass(self, session: Session, suspects: Collection[_Holding], deadline: Deadline) -> None:
+    def _second_pass(
+        self, session: Session, suspects: Collection[_IdleCandidate], deadline: Deadline
+    ) -> None:
         """Record the suspects that are still idle, and still in the same term."""
         with suppress(NoQuorum):
             for holding in suspects:
@@ -121,7 +123,7 @@ class IdleRoles:
                 if cause and session.tenure_of(holding.role, deadline=deadline).term == holding.tenure.term:
                     self._idle[holding] = cause
 
-    def _why_idle(self, session: Session, holding: _Holding, deadline: Deadline) -> IdleCause | None:
+    def _why_idle(self, session: Session, holding: _IdleCandidate, deadline: Deadline) -> IdleCause | None:
         role, tenure = holding
         if role in self._running:
             return None
@@ -142,7 +144,7 @@ class IdleRoles:
         return None
 
     def _is_run_overdue(
-        self, session: Session, holding: _Holding, deadline: Deadline, *, may_run: bool
+        self, session: Session, holding: _IdleCandidate, deadline: Deadline, *, may_run: bool
     ) -> bool:
         """Whether a run should have taken a lease by now. With `may_run`, an earlier lease still runs."""
         origin = self._origin(session, holding, deadline)
@@ -155,15 +157,15 @@ class IdleRoles:
         earlier_runs = wait_for_runs(session, holding.role, holding.tenure, ended_up_to=0, deadline=deadline)
         return not earlier_runs.left_s
 
-    def _origin(self, session: Session, holding: _Holding, deadline: Deadline) -> _Origin:
+    def _origin(self, session: Session, holding: _IdleCandidate, deadline: Deadline) -> _TenureOrigin:
         if holding not in self._origins:
             log = _read_log(session, holding, deadline)
             is_from_run = holding.role in self._services or bool(_leads_to_run(log))
-            self._origins[holding] = _Origin(log[0].at, is_from_run)
+            self._origins[holding] = _TenureOrigin(log[0].at, is_from_run)
         return self._origins[holding]
 
 
-def _may_be_starting(holding: _Holding, cause: IdleCause, unattended: Collection[str]) -> bool:
+def _may_be_starting(holding: _IdleCandidate, cause: IdleCause, unattended: Collection[str]) -> bool:
     """Whether a run may just be taking a role that seems idle."""
     if holding.role not in unattended:
         return True
@@ -171,7 +173,7 @@ def _may_be_starting(holding: _Holding, cause: IdleCause, unattended: Collection
     return holding.tenure.is_leased and cause is IdleCause.NO_RUN
 
 
-def _read_log(session: Session, holding: _Holding, deadline: Deadline) -> list[HistoryEntry]:
+def _read_log(session: Session, holding: _IdleCandidate, deadline: Deadline) -> list[HistoryEntry]:
     """Return the log from this tenure back: from this node's ledger, or from a quorum if that has a gap."""
     role, tenure = holding
     log = merged([own_voter.history(session, role, TENURES)], tenure)

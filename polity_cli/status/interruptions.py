@@ -8,7 +8,7 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.run.reasons import Ending, ending_of
 
 
-class Interruption(NamedTuple):
+class WorkInterruption(NamedTuple):
     """`at` is the Unix time at which the voters have logged it. The work may have stopped long before."""
 
     node: str | None
@@ -23,14 +23,14 @@ class Interruption(NamedTuple):
         return ending_of(self.reason)
 
 
-def interruptions(log: Sequence[HistoryEntry]) -> Iterator[Interruption]:
+def interruptions(log: Sequence[HistoryEntry]) -> Iterator[WorkInterruption]:
     """Yield the interruptions, oldest first. `log` is newest first."""
     for index in reversed(range(len(log) - 1)):
         end = log[index]
         before = log[index + 1]
         if ending_of(end.reason).is_unplanned:
             node = None if missing([end, before]) else before.holder
-            yield Interruption(node, end.at, end.reason, _first_holder(log[: index + 1]))
+            yield WorkInterruption(node, end.at, end.reason, _first_holder(log[: index + 1]))
 
 
 def _first_holder(log: Sequence[HistoryEntry]) -> HistoryEntry | None:

@@ -17,7 +17,7 @@ from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_maintenance import long_drains, long_pauses, maintenance_rows, pauses_of
 from polity_cli.status.judge_mirrors import with_mirror
-from polity_cli.status.judge_nodes import Voters, is_time_known, judge_nodes, judge_voters
+from polity_cli.status.judge_nodes import VoterHealth, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import judge_service
 from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
 from polity_cli.status.judge_ties import judge_ties
@@ -38,7 +38,7 @@ from polity_cli.wire.report import NodeReport
 def judge(
     roles: Iterable[RoleFacts],
     now_s: float,
-    voters: Voters | None = None,
+    voters: VoterHealth | None = None,
     marks: Mapping[str, SeatFacts] | None = None,
     reports: Mapping[str, NodeReport] | None = None,
     silent: Collection[str] = (),

@@ -13,7 +13,7 @@ from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
 from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
 from polity_cli.status.kinds import ProblemKind
-from polity_cli.status.schedules import Schedule, judge_schedules, judge_zones, schedules_of
+from polity_cli.status.schedules import ReportedSchedule, judge_schedules, judge_zones, schedules_of
 from polity_cli.status.work import JobState, Level, Problem, Reported, RoleFacts, ScheduledJob
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport, Origin
@@ -39,7 +39,7 @@ def judge_job(
 
 
 def _verdict(
-    facts: RoleFacts, schedules: Sequence[Schedule], late: Problem | None
+    facts: RoleFacts, schedules: Sequence[ReportedSchedule], late: Problem | None
 ) -> tuple[JobState, list[Problem]]:
     """Return the job's state, and the problems that explain it."""
     seat = facts.seats[0]
@@ -56,9 +56,11 @@ def _verdict(
     return state, failed + unreadable
 
 
-def _row(facts: RoleFacts, state: JobState, schedules: Sequence[Schedule], now_s: float) -> ScheduledJob:
+def _row(
+    facts: RoleFacts, state: JobState, schedules: Sequence[ReportedSchedule], now_s: float
+) -> ScheduledJob:
     seat = facts.seats[0]
-    newest = schedules[0] if schedules else Schedule("", "", None)
+    newest = schedules[0] if schedules else ReportedSchedule("", "", None)
     last_run = seat.runs[0] if seat.runs else None
     next_slot = None
     if not seat.tenure.is_paused:
@@ -119,14 +121,14 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
 def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
     word = shell_word(facts.role)
     is_added = facts.origin == Origin.TIMER
-    look = f"`polity job logs {word}` shows its output" if is_added else f"see `polity slots {word}`"
+    see_output = f"`polity job logs {word}` shows its output" if is_added else f"see `polity slots {word}`"
     if not facts.use:
-        return look
+        return see_output
     if failure != facts.seats[0].runs[0]:
-        return f"{look}. A new attempt is running, and its success clears this"
+        return f"{see_output}. A new attempt is running, and its success clears this"
     if is_added:
-        return f"{look}. To repeat it, use `polity job run`"
-    return f"{look}. To repeat the run, type its line with --rerun"
+        return f"{see_output}. To repeat it, use `polity job run`"
+    return f"{see_output}. To repeat the run, type its line with --rerun"
 
 
 def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
@@ -151,7 +153,7 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
 
 
 def _lateness(
-    facts: RoleFacts, schedules: Sequence[Schedule], now_s: float, reports: Mapping[str, NodeReport]
+    facts: RoleFacts, schedules: Sequence[ReportedSchedule], now_s: float, reports: Mapping[str, NodeReport]
 ) -> Problem | None:
     """Return the first reason why a slot that is due has no run."""
     if schedules and (problem := _future_slot(facts, now_s)):
@@ -176,7 +178,7 @@ def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
     return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
 
 
-def _overrun(facts: RoleFacts, schedule: Schedule) -> Problem | None:
+def _overrun(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
     runs = facts.seats[0].runs
     if schedule.times is None or not runs or runs[0].fate is not Fate.RUNNING:
         return None
@@ -190,7 +192,7 @@ def _overrun(facts: RoleFacts, schedule: Schedule) -> Problem | None:
 
 
 def _missed(
-    facts: RoleFacts, schedule: Schedule, now_s: float, reports: Mapping[str, NodeReport]
+    facts: RoleFacts, schedule: ReportedSchedule, now_s: float, reports: Mapping[str, NodeReport]
 ) -> Problem | None:
     if schedule.times is None:
         return None

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from polity_cli.consensus.shell import shell_word
-from polity_cli.status.interruptions import Interruption, interruptions
+from polity_cli.status.interruptions import WorkInterruption, interruptions
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 
@@ -26,7 +26,7 @@ def judge_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
     yield Problem(Level.WARNING, ProblemKind.FLAPPING, facts.role, text, hint)
 
 
-def _recent_losses(seat: SeatFacts, now_s: float) -> list[Interruption]:
+def _recent_losses(seat: SeatFacts, now_s: float) -> list[WorkInterruption]:
     if seat.tenure.is_paused or seat.tenure.exit_code == 0:
         return []
     losses = [found for found in interruptions(seat.log) if found.ending.is_lost_lease]
@@ -35,7 +35,7 @@ def _recent_losses(seat: SeatFacts, now_s: float) -> list[Interruption]:
     return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _WITHIN_S]
 
 
-def _likely_cause(losses: Sequence[Interruption], nodes: Sequence[str]) -> str:
+def _likely_cause(losses: Sequence[WorkInterruption], nodes: Sequence[str]) -> str:
     if not any(loss.ending.is_by_others for loss in losses):
         return "its holder was alive, but no quorum answered in time: look for slow voters or lost packets"
     if len(nodes) == 1:

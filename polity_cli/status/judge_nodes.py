@@ -12,7 +12,7 @@ CLOCK_OFF_S = 10
 """More than the way of a report takes, and far more than clocks with NTP differ."""
 
 
-class Voters(NamedTuple):
+class VoterHealth(NamedTuple):
     """The state of the voters. `spare` of them may fail. `advice` is that of `polity voters`."""
 
     population: int
@@ -21,7 +21,7 @@ class Voters(NamedTuple):
     cannot_write: tuple[str, ...] = ()
 
 
-def judge_voters(voters: Voters) -> Iterator[Problem]:
+def judge_voters(voters: VoterHealth) -> Iterator[Problem]:
     """Yield a problem if the quorum has no voter to spare."""
     hint = voters.advice or "`polity voters`"
     if voters.spare < 0 and voters.cannot_write:

@@ -8,7 +8,7 @@ from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
-from polity_cli.wire.ties import Effect, Holdings, Match, flaws_in, ties_by_role
+from polity_cli.wire.ties import Effect, Match, RoleResources, flaws_in, ties_by_role
 
 
 def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
@@ -60,7 +60,7 @@ def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
 
 def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
     """Yield the gravest thing that each pair of roles has in common."""
-    holdings = {role: Holdings.of(works.values()) for role, works in ties.items()}
+    holdings = {role: RoleResources.of(works.values()) for role, works in ties.items()}
     services = {role: _services(works) for role, works in ties.items()}
     for role, other in combinations(ties, 2):
         overlaps = list(holdings[role].overlaps(holdings[other]))

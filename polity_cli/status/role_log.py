@@ -40,7 +40,7 @@ class RoleLog(NamedTuple):
         return lacks_start(self.entries, limit)
 
 
-class Move(Enum):
+class LoggedMove(Enum):
     """How a role got its holder without a vacancy. For the voters, both are transfers."""
 
     TAKE_OVER = "by a take-over"
@@ -57,7 +57,7 @@ def read_log(session: Session, role: str, limit: int, deadline: Deadline) -> Rol
     return RoleLog(entries, current.term)
 
 
-def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> Move | None:
+def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | None:
     """Return how the role has moved to the holder of `entry`; None after a vacancy, or if it has stayed."""
     if not entry.is_transfer:
         return None
@@ -68,8 +68,8 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> Move | None:
     if previous == entry.holder or reason in (RUN_STARTS, FORMER_RUN_STARTS):
         return None
     if ending_of(reason).is_lost_lease:
-        return Move.TAKE_OVER
+        return LoggedMove.TAKE_OVER
     if not entry.claim.startswith(LEASED):
-        return Move.TRANSFER
+        return LoggedMove.TRANSFER
     # A run transfers a role only to its own node, so it has either taken the role over, or held it.
-    return Move.TAKE_OVER if previous else None
+    return LoggedMove.TAKE_OVER if previous else None

@@ -29,7 +29,7 @@ class Times(NamedTuple):
     next: str
 
 
-class Schedule(NamedTuple):
+class ReportedSchedule(NamedTuple):
     """A cron line that `nodes` have had since the Unix time `since_at`. `times` is None if unknown."""
 
     line: str
@@ -43,18 +43,20 @@ class Schedule(NamedTuple):
         return time_of(slot).timestamp() > self.since_at
 
 
-def schedules_of(facts: RoleFacts, now_s: float) -> list[Schedule]:
+def schedules_of(facts: RoleFacts, now_s: float) -> list[ReportedSchedule]:
     """Return the schedules by which a job is due, the newest first."""
     nodes_by_times = defaultdict(list)
     for found in _nodes_with_a_line(facts, now_s):
         nodes_by_times[_meaning(found.work.line), found.work.zone].append(found)
     if not nodes_by_times and facts.use and facts.use.line:
-        return [Schedule(facts.use.line, facts.use.zone, times_at(facts.use.line, facts.use.zone, now_s))]
+        return [
+            ReportedSchedule(facts.use.line, facts.use.zone, times_at(facts.use.line, facts.use.zone, now_s))
+        ]
     schedules = [_shared_schedule(facts, nodes, now_s) for nodes in nodes_by_times.values()]
     return sorted(schedules, key=_latest_arrival, reverse=True)
 
 
-def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) -> Schedule:
+def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) -> ReportedSchedule:
     """Return the schedule of nodes whose lines have the same times."""
     line = nodes[0].work.line
     zone = nodes[0].work.zone
@@ -65,10 +67,10 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
     may_be_older = is_recorded and not any(map(_is_added, nodes))
     if may_be_older or since_at > now_s + MAY_TAKE_S:
         since_at = 0
-    return Schedule(line, zone, times, since_at, tuple(nodes))
+    return ReportedSchedule(line, zone, times, since_at, tuple(nodes))
 
 
-def _latest_arrival(schedule: Schedule) -> int:
+def _latest_arrival(schedule: ReportedSchedule) -> int:
     return max(found.work.scheduled_at for found in schedule.nodes)
 
 
@@ -111,7 +113,7 @@ def _still_has_line(found: Reported, now_s: float) -> bool:
     return found.work.called_at >= time_of(times.due).timestamp()
 
 
-def judge_schedules(facts: RoleFacts, schedules: list[Schedule], now_s: float) -> Iterator[Problem]:
+def judge_schedules(facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float) -> Iterator[Problem]:
     """Warn if nodes differ in the job's schedule, unless somebody is changing it just now."""
     nodes = [found for schedule in schedules for found in schedule.nodes]
     zones = {schedule.zone for schedule in schedules if schedule.zone}  # a zone without a name may be any
@@ -132,7 +134,7 @@ def judge_schedules(facts: RoleFacts, schedules: list[Schedule], now_s: float) -
     yield Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, text, hint)
 
 
-def judge_zones(facts: RoleFacts, schedules: Sequence[Schedule]) -> Iterator[Problem]:
+def judge_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> Iterator[Problem]:
     """Warn of a schedule whose times are not known, because a missed run would go unnoticed."""
     unreadable = next((schedule for schedule in schedules if schedule.times is None), None)
     if unreadable is None:

@@ -20,8 +20,8 @@ from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, answering_voters
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
-from polity_cli.status.judge_nodes import Voters
-from polity_cli.status.survey import Survey
+from polity_cli.status.judge_nodes import VoterHealth
+from polity_cli.status.survey import StatusSurvey
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.transport.port import Node
@@ -48,7 +48,7 @@ _ONCE_ROLES_S = 30.0
 """No scrape waits for a command, and no later read can finish its work."""
 
 
-class View(NamedTuple):
+class StatusView(NamedTuple):
     """The response of `GET /status` (docs/json.md), as an object and as JSON.
 
     `work` is None unless a quorum has just confirmed the roles.
@@ -80,19 +80,19 @@ class Status:
         self._is_once = is_once
         self._is_constant = is_constant
         self._client = client or Client(settings)
-        self._view = View({}, b"")
+        self._view = StatusView({}, b"")
         self._expires_s = 0.0
         self._previous_cpu_s = 0.0
         self._node: str | None = None
         self._polity: bytes | None = None
-        self._survey = Survey(is_once=is_once, is_constant=is_constant)
+        self._survey = StatusSurvey(is_once=is_once, is_constant=is_constant)
         self._facts: list[RoleFacts] = []
         self._nodes: list[dict[str, object]] = []
         self._roles: list[dict[str, object]] = []
         self._addresses: dict[str, str] = {}
         self._confirmed_at: int | None = None
 
-    def read(self) -> View:
+    def read(self) -> StatusView:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
         if monotonic() < self._expires_s:
             return self._view
@@ -112,7 +112,7 @@ class Status:
         wanted_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
         return max(wanted_s, least_s, _MIN_CACHE_S)
 
-    def _ask(self) -> View:
+    def _ask(self) -> StatusView:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
         voters: VoterList | None = None
@@ -136,7 +136,7 @@ class Status:
             error = error or failure
         return self._view_of(voters, work, error)
 
-    def _view_of(self, voters: VoterList | None, work: Work | None, error: PolityError | None) -> View:
+    def _view_of(self, voters: VoterList | None, work: Work | None, error: PolityError | None) -> StatusView:
         changes = self._survey.changes
         data = {
             "node": self._node,
@@ -155,7 +155,7 @@ class Status:
             "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
         body = json.dumps(data, separators=(",", ":")).encode()
-        return View(data, body, work, error, self._facts, changes.newest(), self._survey.reports)
+        return StatusView(data, body, work, error, self._facts, changes.newest(), self._survey.reports)
 
     def _read_roles(self, session: Session, voters: VoterList | None) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
@@ -183,7 +183,7 @@ class Status:
         self._polity = polity
         self._confirmed_at = None
         self._roles = []
-        self._survey = Survey(is_once=self._is_once, is_constant=self._is_constant)
+        self._survey = StatusSurvey(is_once=self._is_once, is_constant=self._is_constant)
 
     def _list_timeout_s(self, voters: VoterList | None) -> float:
         if voters is None or voters.spare < 0:
@@ -232,9 +232,9 @@ def _outcome(error: PolityError | None) -> str:
     return "error"
 
 
-def _voters(found: VoterList) -> Voters:
+def _voters(found: VoterList) -> VoterHealth:
     unwritable = tuple(row.node for row in found.voters if row.enrolled and row.disk_fault)
-    return Voters(found.population, found.spare, advice_on_voters(found), unwritable)
+    return VoterHealth(found.population, found.spare, advice_on_voters(found), unwritable)
 
 
 def _nodes(

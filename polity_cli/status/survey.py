@@ -22,7 +22,7 @@ from polity_cli.run.work_lock import node_with_work
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.status.judge import judge
-from polity_cli.status.judge_nodes import Voters, is_clock_right
+from polity_cli.status.judge_nodes import VoterHealth, is_clock_right
 from polity_cli.status.leases import Leases, read_leases
 from polity_cli.status.queues import complete_queue, reported_standbys
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
@@ -40,7 +40,7 @@ _ONCE_S = 10.0
 """No scrape waits for a command, and no later read can finish its work."""
 
 
-class _Roles(NamedTuple):
+class _SortedRegisters(NamedTuple):
     """The voters' list of registers, sorted by what they are. A role with one seat has that seat's name."""
 
     tenures: Mapping[str, Tenure]
@@ -51,7 +51,7 @@ class _Roles(NamedTuple):
     service_seats: set[str]
 
     @classmethod
-    def of(cls, listed: Mapping[str, Tenure]) -> "_Roles":
+    def of(cls, listed: Mapping[str, Tenure]) -> "_SortedRegisters":
         tenures = roles_in(listed)
         uses = uses_in(listed)
         role_of = {}
@@ -69,7 +69,7 @@ class _Queues(NamedTuple):
     notes: Mapping[str, Mapping[str, str]] = {}
 
 
-class Survey:
+class StatusSurvey:
     """Reads the facts, and remembers them for the next `update`. For `is_once`, see `RecentChanges`.
 
     `waiting` has the nodes that stand by, by the name of each seat whose queue is known. `marks` has the
@@ -107,7 +107,7 @@ class Survey:
         """
         if may_ask and self._is_ledger_misleading(session):
             session.ignore_ledger()
-        roles = _Roles.of(listed)
+        roles = _SortedRegisters.of(listed)
         leases = read_leases(session, roles.tenures) if may_ask else Leases()
         self._read_logs(session, roles, drained_in(listed), leases, may_ask=may_ask)
         queues = _Queues()
@@ -138,7 +138,7 @@ class Survey:
             self._facts_of(role, roles.uses.get(role), seats, queues) for role, seats in seats_by_role.items()
         ]
 
-    def judge(self, facts: Iterable[RoleFacts], voters: Voters | None = None) -> Work:
+    def judge(self, facts: Iterable[RoleFacts], voters: VoterHealth | None = None) -> Work:
         return judge(facts, self._asked_at, voters, self.marks, self.reports, self.silent)
 
     def _now(self) -> float:
@@ -154,7 +154,13 @@ class Survey:
         return bool(own.disk_fault) or not is_clock_right(own, self._asked_at)
 
     def _read_logs(
-        self, session: Session, roles: _Roles, drained: Mapping[str, Tenure], leases: Leases, *, may_ask: bool
+        self,
+        session: Session,
+        roles: _SortedRegisters,
+        drained: Mapping[str, Tenure],
+        leases: Leases,
+        *,
+        may_ask: bool,
     ) -> None:
         """Bring `changes` and `marks` up to date."""
         marks = {mark_of(node): tenure for node, tenure in drained.items()}
@@ -171,7 +177,7 @@ class Survey:
             for node, tenure in drained.items()
         }
 
-    def _read_queues(self, session: Session, roles: _Roles, leases: Leases) -> _Queues:
+    def _read_queues(self, session: Session, roles: _SortedRegisters, leases: Leases) -> _Queues:
         """Read the queues, unless the list of `leases` has them, and add what one voter has missed."""
         deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
         waiting = dict(
@@ -189,7 +195,7 @@ class Survey:
             )
         return _Queues(waiting, notes)
 
-    def _find_idle(self, session: Session, roles: _Roles, leases: Leases) -> dict[str, IdleCause]:
+    def _find_idle(self, session: Session, roles: _SortedRegisters, leases: Leases) -> dict[str, IdleCause]:
         return self._idle.find(
             session,
             roles.tenures,

@@ -162,7 +162,7 @@ class Mirror(NamedTuple):
 # Programs may unpack the next three tuples, so further facts are attributes, as in `os.stat_result`.
 
 
-class _Problem(NamedTuple):
+class _ProblemFields(NamedTuple):
     level: Level
     kind: str
     role: str | None
@@ -170,7 +170,7 @@ class _Problem(NamedTuple):
     hint: str
 
 
-class Problem(_Problem):
+class Problem(_ProblemFields):
     """An error or a warning. `kind` is a value of `ProblemKind`, which says how to add one.
 
     `role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands.
@@ -190,7 +190,7 @@ class Problem(_Problem):
         return self._asdict() | {"level": str(self.level), "kind": str(self.kind), "node": self.node}
 
 
-class _Service(NamedTuple):
+class _ServiceFields(NamedTuple):
     role: str
     state: str
     holders: Sequence[str]
@@ -201,7 +201,7 @@ class _Service(NamedTuple):
     drained_standbys: Sequence[str]
 
 
-class Service(_Service):
+class Service(_ServiceFields):
     """The row of a service, or of another role that a node holds. `state` is a value of `ServiceState`."""
 
     is_up: bool | None = None
@@ -224,7 +224,7 @@ class Service(_Service):
         }
 
 
-class _ScheduledJob(NamedTuple):
+class _ScheduledJobFields(NamedTuple):
     role: str
     state: str
     line: str | None
@@ -233,7 +233,7 @@ class _ScheduledJob(NamedTuple):
     next: str | None
 
 
-class ScheduledJob(_ScheduledJob):
+class ScheduledJob(_ScheduledJobFields):
     """The row of a job. `state` is a value of `JobState`."""
 
     last_success: str | None = None

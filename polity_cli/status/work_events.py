@@ -18,7 +18,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run import pins, reasons
-from polity_cli.status.blocks import Block, blocks_in
+from polity_cli.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.status.judge_nodes import duration
 from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
@@ -65,7 +65,7 @@ def _read_lock_log(session: Session, seat: str, limit: int, deadline: Deadline) 
     return session.tenures(lock_of(seat), current=lock, limit=2 * limit, deadline=deadline)
 
 
-def _event_of(block: Block) -> WorkEvent:
+def _event_of(block: BlockedPeriod) -> WorkEvent:
     if block.until is None:
         text = "blocked since then, because the work may still be on this node"
     else:

@@ -43,8 +43,10 @@ def _checked(method: Callable[..., T]) -> Callable[..., T]:
     parameters = signature(method).parameters
     if len(parameters) == 1:
         return method
-    positional = [it for it in parameters.values() if it.kind is it.POSITIONAL_OR_KEYWORD]
-    rest = [it for it in parameters.values() if it.kind is it.VAR_POSITIONAL]
+    positional = [
+        parameter for parameter in parameters.values() if parameter.kind is parameter.POSITIONAL_OR_KEYWORD
+    ]
+    rest = [parameter for parameter in parameters.values() if parameter.kind is parameter.VAR_POSITIONAL]
 
     @wraps(method)
     def checked(*args: Any, **keywords: Any) -> T:
@@ -62,7 +64,7 @@ def _checked(method: Callable[..., T]) -> Callable[..., T]:
 def _check(method: Callable[..., object], parameter: Parameter, value: object) -> None:
     annotation = parameter.annotation
     members = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else (annotation,)
-    kinds = [get_origin(it) or it for it in members]
+    kinds = [get_origin(member) or member for member in members]
     if any(_accepts(kind, value) for kind in kinds):
         return
     wanted = [_KINDS[kind][0] if kind in _KINDS else f"a {kind.__name__}" for kind in kinds]

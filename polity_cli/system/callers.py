@@ -27,7 +27,9 @@ class Callers:
 
     def have_moved_on(self) -> bool:
         """Whether one of them makes the present call, from another place. A pool's loop has only one."""
-        return any(self._places.get(it, it.f_lasti) != it.f_lasti for it in _stack(sys._getframe(1)))
+        return any(
+            self._places.get(frame, frame.f_lasti) != frame.f_lasti for frame in _stack(sys._getframe(1))
+        )
 
 
 def _is_entering(frame: FrameType | None) -> bool:

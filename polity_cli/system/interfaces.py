@@ -95,7 +95,7 @@ class Assigned(NamedTuple):
     has_route: bool = True
 
 
-class Changes:
+class LinkEvents:
     """Hears of changed links and addresses. Raises OSError."""
 
     def __init__(self) -> None:

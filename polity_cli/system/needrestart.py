@@ -2,7 +2,7 @@
 
 from polity_cli.errors import Unfit
 from polity_cli.system.log import logger
-from polity_cli.system.unit_files import Changes, apply, read
+from polity_cli.system.unit_files import FileChanges, apply, read
 
 PATH = "/etc/needrestart/conf.d/polity.conf"
 _TEXT = """# Written by polity. A restart of these units stops their work, or resets the machine.
@@ -17,6 +17,6 @@ def exempt_units() -> None:
     """Write the rule, also if needrestart is installed only later. An administrator's own file stays."""
     try:
         if not read(PATH):
-            apply(Changes({PATH: _TEXT}, []))
+            apply(FileChanges({PATH: _TEXT}, []))
     except Unfit as error:
         logger.warning("needrestart may stop polity's work after an upgrade: %s", error)

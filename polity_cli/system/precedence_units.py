@@ -10,7 +10,7 @@ import os
 from polity_cli.errors import Unfit
 from polity_cli.system import precedence, systemd
 from polity_cli.system.log import logger
-from polity_cli.system.unit_files import Changes, apply
+from polity_cli.system.unit_files import FileChanges, apply
 
 _PACKAGE_FOLDER = "/usr/lib/systemd/system"
 _UNITS = ("polity.service", "serf.service", "polity-service@.service")
@@ -44,7 +44,7 @@ def texts(folder: str) -> dict[str, str]:
 
 def write_for_package(root: str) -> None:
     """Write the files into the tree of Debian's package. Raises Unfit."""
-    apply(Changes(texts(root + _PACKAGE_FOLDER), []))
+    apply(FileChanges(texts(root + _PACKAGE_FOLDER), []))
 
 
 def missing() -> dict[str, str]:
@@ -58,7 +58,7 @@ def install() -> None:
     """Write the missing files. Each unit takes them up at its next start, and also works without them."""
     try:
         if files := missing():
-            apply(Changes(files, []))
+            apply(FileChanges(files, []))
             systemd.systemctl("daemon-reload")
     except Unfit as error:
         logger.warning("polity gets no precedence over other programs: %s", error)

@@ -21,7 +21,7 @@ State = dict[str, str]
 """The properties of a unit."""
 
 
-class Command(NamedTuple):
+class ExecLine(NamedTuple):
     """A line of ExecStart= or the like, without its quotes. `has_succeeded` is about the unit's last run."""
 
     line: str
@@ -114,9 +114,9 @@ def job_type(unit: str) -> str:
     return ""
 
 
-def commands_in(value: str) -> list[Command]:
+def commands_in(value: str) -> list[ExecLine]:
     return [
-        Command(line, code == "exited" and (status == "0" or ignores_errors == "yes"))
+        ExecLine(line, code == "exited" and (status == "0" or ignores_errors == "yes"))
         for line, ignores_errors, code, status in _COMMAND.findall(value)
     ]
 

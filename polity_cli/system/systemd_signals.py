@@ -30,7 +30,7 @@ _MAIN_PID = re.compile(rb"MainPID\0\x01u\0\0(.{4})", re.DOTALL)
 """The name, the type, one byte of padding, and the value."""
 
 
-class Kind(Enum):
+class SignalKind(Enum):
     UNIT_STATE = auto()
     MAIN_PID = auto()
     JOB_QUEUED = auto()
@@ -41,7 +41,7 @@ class Kind(Enum):
 class Signal(NamedTuple):
     """A signal about a `unit` has a `value`, which is the same as before if nothing of its kind is new."""
 
-    kind: Kind
+    kind: SignalKind
     unit: str = ""
     value: bytes = b""
 
@@ -81,7 +81,7 @@ class Listener:
                 raise PermissionError("systemd has refused this user")
             connection.sendall(b"BEGIN\r\n")
             self.is_connected = True
-            self._publish(Signal(Kind.RELOADED))
+            self._publish(Signal(SignalKind.RELOADED))
             for signal in _signals_in(stream):
                 self._publish(signal)
 
@@ -97,7 +97,7 @@ def on_reload(callback: Callable[[], object]) -> None:
     """Call `callback`, which must not block, whenever systemd may have read its units' files again."""
 
     def on_signal(signal: Signal) -> None:
-        if signal.kind is Kind.RELOADED:
+        if signal.kind is SignalKind.RELOADED:
             callback()
 
     listener.subscribe(on_signal)
@@ -113,13 +113,13 @@ def _signals_in(stream: BinaryIO) -> Iterator[Signal]:
         if path := _UNIT_PATH.search(fields):
             unit = _unescape(path[1].decode())
             if _UNIT_INTERFACE in body:
-                yield Signal(Kind.UNIT_STATE, unit, body)
+                yield Signal(SignalKind.UNIT_STATE, unit, body)
             elif pid := _MAIN_PID.search(body):
-                yield Signal(Kind.MAIN_PID, unit, pid[1])
+                yield Signal(SignalKind.MAIN_PID, unit, pid[1])
         elif b"JobNew\0" in fields:
-            yield Signal(Kind.JOB_QUEUED)
+            yield Signal(SignalKind.JOB_QUEUED)
         elif b"Reloading\0" in fields and body == _FALSE:
-            yield Signal(Kind.RELOADED)
+            yield Signal(SignalKind.RELOADED)
 
 
 def _read(stream: BinaryIO, size: int) -> bytes:

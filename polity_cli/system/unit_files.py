@@ -15,7 +15,7 @@ _SPECIAL = {"%": "%%", "$": "$$", '"': '\\"', "\\": "\\\\"}
 _ESCAPE = re.compile(rb"\\x(?P<hex>[0-9a-f]{2})|\\.|%%|\$\$")
 
 
-class Changes(NamedTuple):
+class FileChanges(NamedTuple):
     """The text of each file to write, by its path, and the files to delete."""
 
     written: Mapping[str, str]
@@ -26,7 +26,7 @@ class Changes(NamedTuple):
         return [*self.written, *self.deleted]
 
 
-def apply(changes: Changes) -> None:
+def apply(changes: FileChanges) -> None:
     """Write the files, and then delete the others. Raises Unfit."""
     umask = os.umask(0o022)  # every user may run `systemctl cat`
     try:

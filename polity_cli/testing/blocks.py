@@ -24,13 +24,13 @@ from polity_cli.run.slots.runs import slot_paused
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended
 from polity_cli.system.stop import Stop
-from polity_cli.testing.memory import FakeSession, Voters
+from polity_cli.testing.memory import FakeSession, FakeVoters
 
 
 class Blocks:
     """The blocks of all nodes, under the voters' lock. `working` have won a seat, and have not left yet."""
 
-    def __init__(self, voters: Voters) -> None:
+    def __init__(self, voters: FakeVoters) -> None:
         self.voters = voters
         self.waiting: list[FakeRun] = []
         self.working: list[FakeRun] = []

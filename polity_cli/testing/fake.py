@@ -23,7 +23,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks, FakeHold
 from polity_cli.testing.cluster import Cluster
 from polity_cli.testing.maintenance import FakeDrain, FakePause, resume
-from polity_cli.testing.memory import FakeClient, Voters
+from polity_cli.testing.memory import FakeClient, FakeVoters
 
 
 class FakeCluster(Cluster):
@@ -35,7 +35,7 @@ class FakeCluster(Cluster):
 
     def __init__(self, size: int = 3) -> None:
         super().__init__(size)
-        self._voters = Voters(self.nodes)
+        self._voters = FakeVoters(self.nodes)
         self._blocks = Blocks(self._voters)
 
     def lose_quorum(self) -> None:
@@ -112,7 +112,9 @@ class FakeBackend(Backend):
                 role, log = split_seat(name)[0], session.tenures(name)
                 facts = SeatFacts(name, tenure, log=log, runs=slot_runs(log, tenure))
                 seats.setdefault(role if role in blocks.uses else name, []).append(facts)
-            roles = [RoleFacts(it, blocks.uses.get(it), seats[it], blocks.waiters(it)) for it in seats]
+            roles = [
+                RoleFacts(role, blocks.uses.get(role), seats[role], blocks.waiters(role)) for role in seats
+            ]
             marks = {
                 node: SeatFacts(node, tenure, log=session.tenures(mark_of(node)))
                 for node, tenure in drained_in(tenures).items()

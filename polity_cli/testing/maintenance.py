@@ -11,9 +11,9 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.consensus.uses import Kind
-from polity_cli.maintenance.departures import Departure, Departures
+from polity_cli.maintenance.departures import Departure, LeavingCommands
 from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.evacuation import Evacuation, Orders
+from polity_cli.maintenance.evacuation import DrainRequest, Evacuation
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.objections import Objections
 from polity_cli.maintenance.patience import Obstacle, first_obstacle
@@ -28,16 +28,18 @@ class FakeDrain(Drain):
         self._blocks = blocks
 
     def _new_objections(self) -> Objections:
-        return _Objections(self._blocks, self.node, self._lapses)
+        return _FakeObjections(self._blocks, self.node, self._lapses)
 
     def _new_services(self) -> MovedServices:
-        return _MovedServices(self.node)
+        return _FakeMovedServices(self.node)
 
-    def _new_evacuation(self, orders: Orders, objections: Objections, services: MovedServices) -> Evacuation:
-        return _Evacuation(self._blocks, orders, objections, services, self._lapses)
+    def _new_evacuation(
+        self, orders: DrainRequest, objections: Objections, services: MovedServices
+    ) -> Evacuation:
+        return _FakeEvacuation(self._blocks, orders, objections, services, self._lapses)
 
 
-class _Objections(Objections):
+class _FakeObjections(Objections):
     def __init__(self, blocks: Blocks, node: str, lapses: Lapses) -> None:
         super().__init__(node, lapses)
         self._blocks = blocks
@@ -66,7 +68,7 @@ class _Objections(Objections):
         pass
 
 
-class _MovedServices(MovedServices):
+class _FakeMovedServices(MovedServices):
     """A block in memory is up as soon as it holds its role."""
 
     def await_arrivals(self, session: Session, *, is_last: bool) -> None:
@@ -81,13 +83,13 @@ class _MovedServices(MovedServices):
         pass
 
 
-class _Departures(Departures):
+class _FakeDepartures(LeavingCommands):
     def __init__(self, blocks: Blocks, node: str, services: MovedServices) -> None:
         super().__init__(node, services)
         self._blocks = blocks
 
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        pass  # `_Objections` waits for all blocks of the node
+        pass  # `_FakeObjections` waits for all blocks of the node
 
     def _await(self, session: Session, role: str, departure: Departure) -> Obstacle | None:
         if self._node in self._blocks.working_nodes(role):
@@ -99,22 +101,27 @@ class _Departures(Departures):
         return None
 
 
-class _Evacuation(Evacuation):
+class _FakeEvacuation(Evacuation):
     def __init__(
-        self, blocks: Blocks, orders: Orders, objections: Objections, services: MovedServices, lapses: Lapses
+        self,
+        blocks: Blocks,
+        orders: DrainRequest,
+        objections: Objections,
+        services: MovedServices,
+        lapses: Lapses,
     ) -> None:
         super().__init__(orders, objections, services, lapses)
         self._blocks = blocks
-        self._departures = _Departures(blocks, orders.node, services)
+        self._departures = _FakeDepartures(blocks, orders.node, services)
 
     def _move(
         self, session: Session, role: str, tenure: Tenure, kind: Kind | None, drained: Collection[str]
     ) -> str:
-        self._standbys[role] = cast(Any, _Standbys(self._blocks.waiters(split_seat(role)[0])))
+        self._standbys[role] = cast(Any, _FakeStandbys(self._blocks.waiters(split_seat(role)[0])))
         return super()._move(session, role, tenure, kind, drained)
 
 
-class _Standbys:
+class _FakeStandbys:
     obstacle = "has no other standby"
     reporting = ()
 

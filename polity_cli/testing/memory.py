@@ -29,7 +29,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
 
 
-class Voters:
+class FakeVoters:
     """`lock` guards everything. `listeners` are called under it after each change."""
 
     def __init__(self, nodes: Collection[str]) -> None:
@@ -81,7 +81,7 @@ class Voters:
 class FakeSession(Session):
     """The real session makes the orders. This one decides them in memory."""
 
-    def __init__(self, voters: Voters, node: str, stop: Stop) -> None:
+    def __init__(self, voters: FakeVoters, node: str, stop: Stop) -> None:
         self.node, self.stop, self._memory = node, stop, voters
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
         self.ledger = cast(Any, SimpleNamespace(register=self._register))
@@ -170,7 +170,7 @@ class FakeSession(Session):
 class FakeClient:
     """The part of `Client` that `Polity` and its watches use."""
 
-    def __init__(self, voters: Voters, node: str) -> None:
+    def __init__(self, voters: FakeVoters, node: str) -> None:
         self.settings = Settings(f"{voters.electorate.polity.hex()}/{node}", None, "", "polity", None)
         self._voters, self._node = voters, node
 
@@ -178,8 +178,8 @@ class FakeClient:
     def session(self, stop: Stop | None = None) -> Iterator[Session]:
         yield FakeSession(self._voters, self._node, stop or Stop())
 
-    def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_Follower":
-        return _Follower(self._voters, roles, stop)
+    def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_FakeFollower":
+        return _FakeFollower(self._voters, roles, stop)
 
     def serf(self) -> "_NoSerf":
         return _NoSerf()
@@ -195,8 +195,8 @@ class _NoSerf:
         raise BadConfiguration("a FakeCluster has no Serf", hint="use an AgentCluster for this test")
 
 
-class _Follower:
-    def __init__(self, voters: Voters, roles: Collection[str] | None, stop: Stop) -> None:
+class _FakeFollower:
+    def __init__(self, voters: FakeVoters, roles: Collection[str] | None, stop: Stop) -> None:
         self._voters, self._roles, self._stop = voters, roles, stop
         self._seen: dict[str, int] = {}
 

@@ -33,12 +33,12 @@ _OUTSIDER = 0, 65534
 """The credentials that a rootless container sees of every process outside it."""
 
 
-class _Agent(NamedTuple):
+class _AgentAccess(NamedTuple):
     token: str
     credentials: tuple[int, int]
 
 
-_proven: dict[tuple[str, str], _Agent] = {}
+_proven: dict[tuple[str, str], _AgentAccess] = {}
 """The agents that have proved themselves to this process, which can so reach them while Serf is down."""
 
 
@@ -68,7 +68,7 @@ def token_of(members: Iterable[Member], namespace: str, node: str) -> str:
 class Handshake:
     """Awaits the agent's proof on a new connection. If `is_trusted`, the same process has proved itself."""
 
-    def __init__(self, key: tuple[str, str], agent: _Agent) -> None:
+    def __init__(self, key: tuple[str, str], agent: _AgentAccess) -> None:
         self.is_trusted = _proven.get(key) == agent and agent.credentials != _OUTSIDER
         self.started_s = monotonic()
         self._key = key
@@ -129,7 +129,7 @@ class AgentAddress:
         with ExitStack() as on_error:
             sock = on_error.enter_context(_connect(shared_name(token)))
             sock.sendall(proof(token, purpose))
-            handshake = Handshake(self._key, _Agent(token, credentials_of(sock)))
+            handshake = Handshake(self._key, _AgentAccess(token, credentials_of(sock)))
             on_error.pop_all()
         return sock, handshake
 

@@ -227,7 +227,7 @@ class AgentLink:
         return None
 
 
-class _Request:
+class _SentRequest:
     """A message that was sent to the agent. `asked` are the nodes that are alive and should answer."""
 
     def __init__(self, message: Query, again: bool, asked: set[str], now_s: float, wait_s: float) -> None:
@@ -291,7 +291,7 @@ class DirectNetwork:
         self._link = link
         self._by_serf = by_serf
         self._clock = clock
-        self._requests: dict[int, _Request] = {}
+        self._requests: dict[int, _SentRequest] = {}
         self._latency_s: dict[str, float] = {}
         """The latency of each node's latest direct answer. A node is removed when it fails to answer."""
         self._members_until_s = 0.0
@@ -367,7 +367,7 @@ class DirectNetwork:
                 other.is_queried = True
                 request.query_at_s = min(request.query_at_s, other.query_at_s)
 
-    def _repeat(self, message: Query, nodes: set[str], earlier: list[_Request]) -> None:
+    def _repeat(self, message: Query, nodes: set[str], earlier: list[_SentRequest]) -> None:
         """Ask only these nodes, which may have a newer answer by now. `earlier` still decide on a query."""
         for request in earlier:
             request.again = True
@@ -383,9 +383,9 @@ class DirectNetwork:
             self.members()
         return self._voters()
 
-    def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _Request:
+    def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _SentRequest:
         wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._patience_s
-        self._requests[number] = _Request(message, again, asked, self._clock(), wait_s)
+        self._requests[number] = _SentRequest(message, again, asked, self._clock(), wait_s)
         return self._requests[number]
 
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:

@@ -43,7 +43,11 @@ def tag_name(namespace: str) -> str:
 def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
     """The agents that have published an endpoint, by node. Raises SerfError."""
     found = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
-    return {member.name: Peer(it.host or member.addr, it) for member, it in found if it is not None}
+    return {
+        member.name: Peer(endpoint.host or member.addr, endpoint)
+        for member, endpoint in found
+        if endpoint is not None
+    }
 
 
 def withdraw(serf: SerfClient, namespace: str, node: str) -> None:

@@ -33,7 +33,7 @@ _WITH_TENURE = "+"
 _MOST_SUBSCRIPTIONS = 4096
 """For each connection."""
 _RETRY_S = 1.0, 10.0
-"""An agent restarts within a second. But nodes with hooks never have one, and each look costs Serf a call."""
+"""An agent restarts within a second. But nodes with hooks never have one, and each poll costs Serf a call."""
 
 Reply = Callable[[bytes], object]
 

@@ -29,7 +29,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.voter import bound
-from polity_cli.voter.bound import Kept, Memory
+from polity_cli.voter.bound import KeptLease, LeaseMemory
 from polity_cli.voter.leases import NoteChange
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
@@ -43,7 +43,7 @@ _TICK_S = 1.0
 """How soon the agent notices a role that was released, and tries again after a failure."""
 
 
-class _View(NamedTuple):
+class _LedgerCache(NamedTuple):
     """What beats have read from the ledger. It stays true until any process commits."""
 
     version: int
@@ -63,10 +63,10 @@ class BeatVoter:
     """
 
     def __init__(self, on_end: Callable[[str], None]) -> None:
-        self.memory = Memory()
+        self.memory = LeaseMemory()
         self._on_end = on_end
         self._reader: Ledger | None = None
-        self._view: _View | None = None
+        self._view: _LedgerCache | None = None
         self._lock = threading.Lock()
         self._wanted: dict[str, RunningLease] = {}
         """The leases that lack a note, or need a later bound."""
@@ -111,18 +111,20 @@ class BeatVoter:
                     kept.until_ms = now_ms + lease.left_ms
         return recorded
 
-    def _read(self, reader: Ledger, leases: tuple[RunningLease, ...]) -> _View:
+    def _read(self, reader: Ledger, leases: tuple[RunningLease, ...]) -> _LedgerCache:
         with reader.snapshot() as version:
             if (view := self._view) is None or view.version != version:
                 now_ms = _now_ms()
                 notes, left_ms = reader.noted_leases()
-                view = self._view = _View(version, reader.me(), frozenset(notes), now_ms + left_ms, {}, set())
+                view = self._view = _LedgerCache(
+                    version, reader.me(), frozenset(notes), now_ms + left_ms, {}, set()
+                )
             for lease in leases:
                 if lease not in view.is_current:
                     view.is_current[lease] = _may_be_kept(lease, reader.register(lease.role))
         return view
 
-    def _is_covered(self, lease: RunningLease, is_recorded: bool, view: _View, now_ms: int) -> bool:
+    def _is_covered(self, lease: RunningLease, is_recorded: bool, view: _LedgerCache, now_ms: int) -> bool:
         """Whether the ledger covers the lease. Wakes the writer unless that will stay so for a while."""
         spare_ms = view.bound_ms - now_ms - lease.left_ms
         is_noted = is_recorded and lease in view.notes
@@ -184,7 +186,9 @@ class BeatVoter:
         give a dead holder its whole lease again. A living holder gets a new note with its next beat.
         """
         notes, left_ms = writer.noted_leases()
-        self.memory.kept = {note.role: Kept(note, _now_ms() + min(note.left_ms, left_ms)) for note in notes}
+        self.memory.kept = {
+            note.role: KeptLease(note, _now_ms() + min(note.left_ms, left_ms)) for note in notes
+        }
         for kept in self.memory.kept.values():
             kept.is_open = False
         self._reader = reader
@@ -218,7 +222,7 @@ class BeatVoter:
                 ended, wanted.values(), *epoch, longest_ms + 1000 * STALL_S, longest_ms + 1000 * _AHEAD_S
             )
             noted = wanted if writer.change_notes(change) else {}
-            new = {role: Kept(lease, _now_ms() + lease.left_ms) for role, lease in noted.items()}
+            new = {role: KeptLease(lease, _now_ms() + lease.left_ms) for role, lease in noted.items()}
             kept = self.memory.kept = new | {role: entry for role, entry in kept.items() if entry.is_open}
             for lease in ended:
                 _log_end(lease)
@@ -229,7 +233,7 @@ class BeatVoter:
         return min(_TICK_S, (first_end_ms - _now_ms()) / 1000)
 
 
-def _log_refusals(beat: m.Beat, verdicts: bytes, view: _View, *, is_in_epoch: bool) -> None:
+def _log_refusals(beat: m.Beat, verdicts: bytes, view: _LedgerCache, *, is_in_epoch: bool) -> None:
     for lease, is_kept in zip(beat.leases, verdicts, strict=True):
         if is_kept:
             continue

@@ -25,7 +25,7 @@ Leases = dict[str, tuple[str | None, int, int]]
 """Node, term and the remaining milliseconds of each row, by its name."""
 
 
-class Kept:
+class KeptLease:
     """A noted lease in the agent's memory. `lease.left_ms` is its whole length."""
 
     def __init__(self, lease: RunningLease, until_ms: int) -> None:
@@ -38,14 +38,14 @@ class Kept:
         return self.lease._replace(left_ms=max(0, self.until_ms - now_ms))
 
 
-class Memory:
+class LeaseMemory:
     """Empty, except in the one agent that answers the ledger's beats.
 
     `kept` is replaced, never changed. A reader takes it before it reads the rows, and so never finds a note
     whose lease the agent has forgotten in between.
     """
 
-    kept: Mapping[str, Kept] = {}
+    kept: Mapping[str, KeptLease] = {}
 
 
 def note_name(role: str) -> str:
@@ -92,7 +92,7 @@ def lowered(rows: Leases) -> RunningLease | None:
     return RunningLease(ELECTORATE, node, 0, real_ms(rows)) if node and term == TERM else None
 
 
-def seen_through(rows: Leases, kept: Mapping[str, Kept], now_ms: int) -> Leases:
+def seen_through(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
     """The leases as they really are. `rows` were read in one statement, and include ELECTORATE's row."""
     leases = {name: row for name, row in rows.items() if not name.startswith(NOTES[0])}
     for noted in notes(rows):

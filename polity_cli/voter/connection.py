@@ -37,7 +37,7 @@ class Rows(list[Any]):
         return self[0] if self else None
 
 
-class Connection(sqlite3.Connection):
+class LedgerConnection(sqlite3.Connection):
     """Holds `in_use` during each statement and each transaction. Only one thread at a time may use it."""
 
     def __init__(self, path: str, *, timeout_s: float, one_thread: bool) -> None:
@@ -99,9 +99,9 @@ class _Forks:
 
     def __init__(self) -> None:
         self.opening = threading.RLock()
-        self.connections: WeakSet[Connection] = WeakSet()
+        self.connections: WeakSet[LedgerConnection] = WeakSet()
         self.unusable: set[str] = set()
-        self._idle: list[Connection] = []
+        self._idle: list[LedgerConnection] = []
 
     def before(self) -> None:
         self.opening.acquire()

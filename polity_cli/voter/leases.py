@@ -23,7 +23,7 @@ from polity_cli.consensus.messages import Leased, Renew, RenewMany, RunningLease
 from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
 from polity_cli.system.clock import boot_id, boottime_s
 from polity_cli.voter import bound
-from polity_cli.voter.bound import Leases, Memory
+from polity_cli.voter.bound import LeaseMemory, Leases
 from polity_cli.voter.database import LedgerDb
 
 # A node that released a role has stated that no command runs for it any more.
@@ -48,7 +48,7 @@ OR (lasts_s > 0 AND (at_ms + 1000 * min(lasts_s, {_AGE_EVERY_S}) <= ?1 OR {_IS_R
 """The leases that `age` rewrites: those of an earlier boot, and those that have ended or aged unrecorded."""
 
 
-class _Row(NamedTuple):
+class _LeaseRow(NamedTuple):
     role: str
     node: str
     term: int
@@ -57,7 +57,7 @@ class _Row(NamedTuple):
     boot: str
 
     @classmethod
-    def of(cls, lease: RunningLease, now_ms: int, boot: str) -> "_Row":
+    def of(cls, lease: RunningLease, now_ms: int, boot: str) -> "_LeaseRow":
         """The length of a row is whole seconds, so the row starts up to a second ago."""
         lasts_s = _seconds(lease.left_ms)
         return cls(lease.role, lease.node, lease.term, lasts_s, now_ms + lease.left_ms - lasts_s * 1000, boot)
@@ -93,7 +93,7 @@ def _give(db: LedgerDb, lease: RunningLease) -> None:
 
 
 def _save(db: LedgerDb, lease: RunningLease) -> None:
-    db.execute(_SAVE, _Row.of(lease, _now_ms(), boot_id()))
+    db.execute(_SAVE, _LeaseRow.of(lease, _now_ms(), boot_id()))
 
 
 class NoteChange(NamedTuple):
@@ -169,7 +169,7 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
     return (lease.term, lease.left_ms) >= (term, left_ms)
 
 
-def latest(db: LedgerDb, memory: Memory, role: str) -> Leased:
+def latest(db: LedgerDb, memory: LeaseMemory, role: str) -> Leased:
     """Return the latest lease of a role, and the time that is left of the lease of ELECTORATE."""
     leases = _real(db, memory, "role IN (?, ?)", role, bound.note_name(role))
     node, term, left_ms = leases.get(role, (None, 0, 0))
@@ -177,7 +177,7 @@ def latest(db: LedgerDb, memory: Memory, role: str) -> Leased:
     return Leased(node, term, _seconds(left_ms), _seconds(older_ms))
 
 
-def queue(db: LedgerDb, memory: Memory, role: str, tenure: Tenure) -> places.RoleQueue:
+def queue(db: LedgerDb, memory: LeaseMemory, role: str, tenure: Tenure) -> places.RoleQueue:
     """Return the lease and the waiters of a role, whose newest tenure the caller has read."""
     key = places.key_of(role)
     note = bound.note_name(role)
@@ -202,7 +202,7 @@ def _places(leases: Leases) -> tuple[places.Place, ...]:
     )
 
 
-def running(db: LedgerDb, memory: Memory) -> list[RunningLease]:
+def running(db: LedgerDb, memory: LeaseMemory) -> list[RunningLease]:
     """Return the leases and places that have not expired, ignoring roles that were released since."""
     condition = f"(lasts_s > 0 OR {_IS_NOTE})"
     leases = _real(db, memory, condition, *bound.NOTES)
@@ -215,7 +215,7 @@ def running(db: LedgerDb, memory: Memory) -> list[RunningLease]:
     ]
 
 
-def longest_s(db: LedgerDb, memory: Memory) -> int:
+def longest_s(db: LedgerDb, memory: LeaseMemory) -> int:
     """Return the seconds until no command may run any more."""
     leases = running(db, memory)
     return _seconds(max((lease.left_ms for lease in leases if not places.is_place(lease.role)), default=0))
@@ -224,7 +224,7 @@ def longest_s(db: LedgerDb, memory: Memory) -> int:
 def anonymize(db: LedgerDb) -> None:
     """Within a transaction, replace all leases by one that says only how long any command may still run."""
     # Beats are kept until the commit, so only the bound covers them.
-    left_s = max(longest_s(db, Memory()), _seconds(noted(db)[1]))
+    left_s = max(longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
     values = ELECTORATE, left_s, _now_ms(), boot_id()
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)
@@ -253,7 +253,7 @@ def _save_remainders(db: LedgerDb) -> None:
                 left_ms = row.left_ms(now_ms)
             else:
                 left_ms = 0 if places.is_place(row.role) else row.left_ms(last_ms.get(row.boot, row.at_ms))
-            remainders.append(_Row.of(RunningLease(row.role, row.node, row.term, left_ms), now_ms, boot))
+            remainders.append(_LeaseRow.of(RunningLease(row.role, row.node, row.term, left_ms), now_ms, boot))
         db.execute_many(_SAVE, remainders)
 
 
@@ -268,7 +268,7 @@ def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
     return dict(db.execute(sql, (boot,), (str, int)))
 
 
-def _real(db: LedgerDb, memory: Memory, condition: str, *values: str) -> Leases:
+def _real(db: LedgerDb, memory: LeaseMemory, condition: str, *values: str) -> Leases:
     """Like `_load`, but with ELECTORATE, and with the leases that the notes and the bound stand for."""
     kept = memory.kept
     rows = _load(db, f"{condition} OR role = ''", *values)
@@ -290,9 +290,9 @@ def _load(db: LedgerDb, condition: str, *values: str) -> Leases:
     return leases
 
 
-def _rows(db: LedgerDb, condition: str, *values: str | int) -> list[_Row]:
+def _rows(db: LedgerDb, condition: str, *values: str | int) -> list[_LeaseRow]:
     rows = db.execute(f"SELECT * FROM lease WHERE {condition}", values, (str, str, int, int, int, str))
-    return [_Row(*row) for row in rows]
+    return [_LeaseRow(*row) for row in rows]
 
 
 def _now_ms() -> int:

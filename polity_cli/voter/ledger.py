@@ -39,7 +39,7 @@ from polity_cli.errors import LedgerError
 from polity_cli.voter import leases
 from polity_cli.voter import pages as page_table
 from polity_cli.voter import registers as register_table
-from polity_cli.voter.bound import Memory
+from polity_cli.voter.bound import LeaseMemory
 from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import (
     SCHEMA_VERSION,
@@ -98,7 +98,7 @@ class Ledger:
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
         self._db = db
-        self.memory = Memory()
+        self.memory = LeaseMemory()
         """The agent sets the memory of its beats here (`beats.py`)."""
         self._recent = register_table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
         """Caches what `change_registers` saved last, as the next message is often about the same roles."""

@@ -21,7 +21,7 @@ from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.system.clock import sleep
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
-from polity_cli.voter.connection import Connection
+from polity_cli.voter.connection import LedgerConnection
 
 SCHEMA_VERSION = 6
 
@@ -153,7 +153,7 @@ def open_file(path: str, node: str, *, busy_timeout_s: float, one_thread: bool =
     with suppress(OSError):
         os.mknod(path, stat.S_IFREG | 0o600)
     with as_ledger_error(path):
-        db = Connection(path, timeout_s=busy_timeout_s, one_thread=one_thread)
+        db = LedgerConnection(path, timeout_s=busy_timeout_s, one_thread=one_thread)
         try:
             # A read lock in the -shm stops every commit, and SQLite gives a new -shm the mode of the ledger.
             for suffix in ("", "-shm", "-wal"):

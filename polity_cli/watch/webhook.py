@@ -102,7 +102,7 @@ def retry_after_s(header: str, now_s: float) -> float:
         return 0.0
 
 
-class _Answer(NamedTuple):
+class _WebhookAnswer(NamedTuple):
     """The status code of a response, and the seconds of its `Retry-After`."""
 
     code: int
@@ -167,7 +167,7 @@ class WebhookSink:
             raise DeliveryFailed(f"{self._host()} refuses the change with {code}; it stays pending", pause_s)
         raise DeliveryFailed(f"{self._host()} answers {code}", pause_s)
 
-    def _post(self, change: RoleChange) -> _Answer:
+    def _post(self, change: RoleChange) -> _WebhookAnswer:
         try:
             secrets = read_secrets(self._secret_file)
         except BadInput as error:
@@ -178,7 +178,7 @@ class WebhookSink:
                 break
         return answer
 
-    def _post_signed(self, change: RoleChange, secret: bytes) -> _Answer:
+    def _post_signed(self, change: RoleChange, secret: bytes) -> _WebhookAnswer:
         body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(self._now_s()))
         try:
             # No connection pool: changes are so rare that an idle connection would time out in between.
@@ -200,7 +200,7 @@ class WebhookSink:
         except (self._requests.RequestException, OSError, ValueError) as error:
             raise DeliveryFailed(f"{self._host()}: {_reason(error)}") from error
         with response:
-            return _Answer(
+            return _WebhookAnswer(
                 response.status_code, retry_after_s(response.headers.get("Retry-After", ""), self._now_s())
             )
 

@@ -225,14 +225,14 @@ class NodeReport(NamedTuple):
         return self.disk_fault or (self.config_error and "its configuration has an error")
 
     def data(self) -> dict[str, object]:
-        return _without_defaults(self) | {"work": [it.data() for it in self.work]}
+        return _without_defaults(self) | {"work": [work.data() for work in self.work]}
 
     @staticmethod
     def of(data: Mapping[str, Any]) -> "NodeReport":
         listed = data.get("work")
         work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
         fields = _checked(data, NodeReport._field_defaults)
-        return NodeReport(**fields)._replace(work=tuple(it for it in work if it.role))
+        return NodeReport(**fields)._replace(work=tuple(item for item in work if item.role))
 
 
 class OptionValue(NamedTuple):
@@ -276,7 +276,9 @@ def _checked(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
             case str(), str():
                 found[key] = value[:_LONGEST_TEXT]
             case tuple(), list() | tuple():
-                found[key] = tuple(it[:_LONGEST_TEXT] for it in value[:_MOST_MEMBERS] if isinstance(it, str))
+                found[key] = tuple(
+                    text[:_LONGEST_TEXT] for text in value[:_MOST_MEMBERS] if isinstance(text, str)
+                )
             case (int(), int()) | (float(), int() | float()):
                 if 0 <= value < (_LAST_TIME if key.endswith(("_at", "_s")) else _LARGEST):
                     found[key] = value

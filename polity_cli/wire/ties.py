@@ -123,7 +123,7 @@ class Overlap(NamedTuple):
         )
 
 
-class Holdings(NamedTuple):
+class RoleResources(NamedTuple):
     """The disks and addresses of one role, on all its nodes."""
 
     disks: list[Disk]
@@ -131,16 +131,16 @@ class Holdings(NamedTuple):
     is_fenced: bool
 
     @staticmethod
-    def of(reports: Iterable[WorkReport]) -> "Holdings":
+    def of(reports: Iterable[WorkReport]) -> "RoleResources":
         works = list(reports)
         disks = {disk for work in works for disk in disks_in(work)}
-        return Holdings(
+        return RoleResources(
             disks=sorted(disk for disk in disks if not any(_tells_more(other, disk) for other in disks)),
             ips={member.partition("/")[0] for work in works for member in work.members if "/" in member},
             is_fenced=any(work.fence != "none" for work in works),
         )
 
-    def overlaps(self, other: "Holdings") -> Iterator[Overlap]:
+    def overlaps(self, other: "RoleResources") -> Iterator[Overlap]:
         for ip in sorted(self.ips & other.ips):
             yield Overlap(ip, Match.SAME)
         # `--fence none` declares a file system that several nodes may mount.

@@ -13,8 +13,8 @@ from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import Voters, judge
-from polity_cli.status.status import View
+from polity_cli.status.judge import VoterHealth, judge
+from polity_cli.status.status import StatusView
 from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, service
 from tests.status.statuses import STATUS
 from tests.support.commands import answer_of, environment, polity
@@ -29,12 +29,12 @@ DEAD = [
 
 
 def view_of(roles, spare=1):
-    work = judge(roles, NOW, Voters(3, spare, ""))
+    work = judge(roles, NOW, VoterHealth(3, spare, ""))
     nodes = [
         {"node": it["node"], "status": it["status"], "is_voter": True, "has_report": True, "version": "1"}
         for it in STATUS["electorate"]["voters"]
     ]
-    return View(STATUS | {"work": work.data(), "nodes": nodes}, b"", work)
+    return StatusView(STATUS | {"work": work.data(), "nodes": nodes}, b"", work)
 
 
 def test_the_screen_when_all_is_well(monkeypatch):
@@ -134,7 +134,7 @@ def test_json_has_the_problems(status, said):
 
 
 def test_watch_shows_each_change_once_and_outlasts_a_lost_quorum(status, said):
-    lost = View(STATUS | {"work": None, "outcome": "no_quorum"}, b"", None, NoQuorum("nobody answers"))
+    lost = StatusView(STATUS | {"work": None, "outcome": "no_quorum"}, b"", None, NoQuorum("nobody answers"))
     status([view_of(WELL), view_of(WELL), lost, view_of(DOWN)], "--watch")
     assert [text.partition(":")[0] for text in said] == [
         "All work is being done",

@@ -11,7 +11,7 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register, State
-from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import VACANT, Tenure
 
@@ -131,7 +131,7 @@ class Candidate:
     def give_up(self) -> None:
         self._take(proposer.give_up(self.c))
 
-    def is_in(self, phase: Phase) -> bool:
+    def is_in(self, phase: OperationPhase) -> bool:
         return self.c.phase is phase
 
     @property
@@ -168,7 +168,7 @@ class Candidate:
 def standing(**options: object) -> Candidate:
     """A candidate that has just stood on the vacancy of a fresh role."""
     c = Candidate(local=FRESH, **options)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     return c
 
 
@@ -176,7 +176,7 @@ def yielded_after_a_stand(n: int = 3) -> Candidate:
     """A candidate whose stand in term 1 got one vote and may still take effect."""
     c = standing(n=n)
     c.on_reply(0, c.voted())
-    while not c.is_in(Phase.YIELD):
+    while not c.is_in(OperationPhase.YIELD):
         c.wake()
     assert c.c.pending == (1, 1)
     return c

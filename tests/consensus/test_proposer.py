@@ -8,7 +8,7 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Accept, Prepare, Read, Register, Stand
-from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -55,22 +55,22 @@ def test_an_election_stands_on_the_vacancy_in_its_own_ledger() -> None:
     assert (c.last.base, c.last.vacancy) == (B2, EMPTIED)
     assert c.last.tenure == EMPTIED.filled_by("n0", MINE)
     assert c.last.ballot == Ballot(3, c.c.attempt)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
 
 
 @pytest.mark.parametrize("purpose", Purpose)
 def test_an_operation_reads_first_if_too_few_voters_are_alive(purpose: Purpose) -> None:
     c = Candidate(purpose, local=FRESH, alive=[1])
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
 
 
 def test_nobody_stands_in_a_joint_electorate() -> None:
     both = Electorate(POLITY, 2, (Roll(voters(0, 1, 2), MAJORITY), Roll(voters(0, 1, 2, 3), MAJORITY)))
-    assert Candidate(local=FRESH, electorate=both).is_in(Phase.PREPARE)
+    assert Candidate(local=FRESH, electorate=both).is_in(OperationPhase.PREPARE)
     c = Candidate(electorate=both)
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     c.hear_all(FRESH, FRESH, FRESH)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
 
 
 @pytest.mark.parametrize("local", [None, accepted(B1, OTHERS)])
@@ -81,10 +81,12 @@ def test_a_recall_prepares_at_once(local: Register | None) -> None:
 
 
 def test_a_recall_reads_first_if_its_ledger_shows_nothing_to_recall() -> None:
-    assert Candidate(Purpose.RECALL, local=FRESH).is_in(Phase.READ)
-    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n2").is_in(Phase.READ)
-    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), term=3).is_in(Phase.READ)
-    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n1", term=1).is_in(Phase.PREPARE)
+    assert Candidate(Purpose.RECALL, local=FRESH).is_in(OperationPhase.READ)
+    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n2").is_in(OperationPhase.READ)
+    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), term=3).is_in(OperationPhase.READ)
+    assert Candidate(Purpose.RECALL, local=accepted(B1, OTHERS), holder="n1", term=1).is_in(
+        OperationPhase.PREPARE
+    )
 
 
 def test_a_query_reads() -> None:
@@ -97,14 +99,14 @@ def test_a_ballot_is_above_every_known_round() -> None:
     other = Candidate()
     other.on_reply(0, Register(Ballot(9, b"x"), B1, EMPTIED))
     other.on_reply(1, Register(B1, B1, EMPTIED, Ballot(1, b"a"), VACANT))
-    assert other.is_in(Phase.STAND)
+    assert other.is_in(OperationPhase.STAND)
     assert other.ballot.round == 10
 
 
 def test_a_ballot_is_at_least_the_round_floor() -> None:
     c = Candidate(floor=1000)
     c.hear_all(known(B3, EMPTIED), known(B3, EMPTIED))
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     assert c.ballot.round == 1000
     other = Candidate(floor=1000, local=Register(Ballot(2000, b"x"), B1, EMPTIED))
     assert other.ballot.round == 2001
@@ -116,7 +118,7 @@ def test_a_ballot_is_at_least_the_round_floor() -> None:
 def test_a_fast_quorum_of_votes_wins_in_one_round_trip() -> None:
     c = standing()
     c.hear_all(c.voted(), c.voted())
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     c.on_reply(2, c.voted())
     assert c.verdict is Verdict.WON
     assert c.outcome.tenure == VACANT.filled_by("n0", MINE)
@@ -135,14 +137,14 @@ def test_the_own_tenure_at_a_classic_ballot_is_no_vote() -> None:
     c = standing()
     mine = c.voted().tenure
     c.hear_all(*[Register(c.ballot, c.ballot, mine)] * 3)
-    assert not c.is_in(Phase.DONE)
+    assert not c.is_in(OperationPhase.DONE)
 
 
 def test_a_stand_that_cannot_win_fast_any_more_sends_its_accept_at_once() -> None:
     c = standing()
     c.on_reply(0, c.voted())
     c.on_reply(1, Register(c.ballot, ZERO.fast, OTHERS))
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     assert isinstance(c.last, Accept)
     assert c.last.ballot == c.ballot
     assert c.last.tenure == VACANT.filled_by("n0", MINE)
@@ -152,7 +154,7 @@ def test_a_tenure_that_may_be_chosen_is_completed_and_the_election_lost() -> Non
     c = standing()
     split = Register(c.ballot, ZERO.fast, OTHERS)
     c.hear_all(split, split)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     c.wake()
     assert isinstance(c.last, Accept)
     assert c.last.tenure == OTHERS
@@ -166,7 +168,7 @@ def test_a_fast_quorum_for_another_candidate_ends_the_election() -> None:
     c.on_reply(4, c.voted())
     for voter in range(3):
         c.on_reply(voter, Register(c.ballot, ZERO.fast, OTHERS))
-        assert c.is_in(Phase.STAND)
+        assert c.is_in(OperationPhase.STAND)
     c.on_reply(3, Register(Ballot(7, b"x"), ZERO.fast, OTHERS))
     assert (c.verdict, c.outcome.tenure, c.outcome.no) == (Verdict.LOST, OTHERS, ids(0, 1, 2, 3))
     assert not c.outcome.may_take_effect
@@ -175,7 +177,7 @@ def test_a_fast_quorum_for_another_candidate_ends_the_election() -> None:
 def test_votes_of_another_round_do_not_count() -> None:
     c = standing(n=5)
     c.hear_all(*[Register(c.ballot, B1.fast, OTHERS)] * 2, *[Register(c.ballot, ZERO.fast, OTHERS)] * 2)
-    assert not c.is_in(Phase.DONE)
+    assert not c.is_in(OperationPhase.DONE)
 
 
 def test_slow_votes_that_may_decide_get_a_short_grace() -> None:
@@ -192,7 +194,7 @@ def test_slow_votes_that_may_decide_get_a_short_grace() -> None:
 def test_dead_voters_get_no_grace() -> None:
     c = standing(alive=[0, 1])
     c.hear_all(c.voted(), c.voted())
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
 
 
 def test_a_quorum_of_noes_ends_the_election_without_an_accept() -> None:
@@ -200,7 +202,7 @@ def test_a_quorum_of_noes_ends_the_election_without_an_accept() -> None:
     c._take(Step[Proposer](c.c._replace(ballot=Ballot(5, c.ballot.proposer))))
     older, newer = known(B1, OTHERS), known(B3, THIRD)
     c.hear_all(older, older)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     c.on_reply(2, newer)
     assert c.verdict is Verdict.LOST
     assert c.outcome.tenure == THIRD
@@ -227,15 +229,15 @@ def test_noes_can_show_that_the_candidate_holds_the_role_or_has_won() -> None:
 def test_a_stand_without_any_possible_quorum_yields() -> None:
     c = standing(share=1)
     c.hear_all(no(c, OTHERS), c.promised())
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
 def test_a_stand_yields_if_all_voters_have_promised_more() -> None:
     c = standing()
     c.on_reply(0, Register(B4))
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     c.on_reply(1, Register(B4))
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     assert c.c.pending == (1, 1)
 
 
@@ -244,7 +246,7 @@ def test_a_stand_may_win_although_one_voter_has_promised_more() -> None:
     c.on_reply(0, Register(B4))
     c.on_reply(1, c.voted())
     c.on_reply(2, c.voted())
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
 
 
 # PREPARE and ACCEPT
@@ -254,12 +256,12 @@ def test_a_recall_applies_to_the_recovered_tenure() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.on_reply(0, now)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.on_reply(1, now)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == OTHERS.emptied(MINE)
     c.on_reply(0, accepted(c.ballot, c.last.tenure))
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.on_reply(1, accepted(c.ballot, c.last.tenure))
     assert c.verdict is Verdict.RECALLED
     assert (c.outcome.tenure, c.outcome.previous_holder) == (OTHERS.emptied(MINE), "n1")
@@ -288,12 +290,12 @@ def test_no_outcome_is_reported_before_a_quorum_has_accepted_it() -> None:
     c = recalling(holder="n2", alive=[0, 1, 2], pace=PACE._replace(reads=1))
     c.hear_all(accepted(B1, OTHERS), Register(B2))
     c.wake()
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == OTHERS
     assert c.c.verdict is Verdict.GUARD
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.hear_all(*[accepted(c.ballot, OTHERS)] * 2)
     assert c.verdict is Verdict.GUARD
 
@@ -317,10 +319,10 @@ def test_every_outcome_goes_through_an_accept_of_the_result(
     purpose: Purpose, current: Tenure, verdict: Verdict, proposal: Tenure
 ) -> None:
     c = Candidate(purpose, to="n1", pace=PACE._replace(reads=1))
-    if c.is_in(Phase.READ):
+    if c.is_in(OperationPhase.READ):
         c.hear_all(accepted(B1, current), Register(B1))
         c.wake()
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.hear_all(accepted(B1, current, c.ballot), Register(c.ballot))
     assert isinstance(c.last, Accept)
     assert c.last.tenure == proposal
@@ -332,18 +334,18 @@ def test_a_promise_of_a_higher_ballot_does_not_count() -> None:
     c = recalling()
     c.on_reply(0, Register(Ballot(9, b"x"), B1, OTHERS))
     c.on_reply(1, accepted(B1, OTHERS, c.ballot))
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.on_reply(2, Register(Ballot(9, b"x"), B1, OTHERS))
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
 def test_a_promise_is_not_an_acceptance() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.hear_all(now, now, now)
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
 
 
 def test_promises_after_the_accept_change_nothing() -> None:
@@ -362,9 +364,9 @@ def test_an_outbid_accept_yields_and_stays_pending() -> None:
     c.hear_all(now, now)
     c.on_reply(0, accepted(c.ballot, OTHERS.emptied(MINE)))
     c.on_reply(1, Register(Ballot(9, b"x"), B1, OTHERS))
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.on_reply(2, Register(Ballot(9, b"x"), B1, OTHERS))
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     assert c.c.pending == (2, 2)
 
 
@@ -383,7 +385,7 @@ def test_an_accepting_voter_that_promises_more_is_not_counted_as_outbid() -> Non
     c.hear_all(now, now)
     c.on_reply(0, accepted(c.ballot, OTHERS.emptied(MINE), Ballot(9, b"x")))
     c.on_reply(1, Register(Ballot(9, b"x"), B1, OTHERS))
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.on_reply(2, accepted(c.ballot, OTHERS.emptied(MINE)))
     assert c.verdict is Verdict.RECALLED
 
@@ -394,13 +396,13 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
     now = accepted(B1, OTHERS, c.ballot)
     for voter in (0, 1):
         c.on_reply(voter, now)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     for voter in (3, 4):
         c.on_reply(voter, now)
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     for voter in (0, 1, 3):
         c.on_reply(voter, accepted(c.ballot, OTHERS.emptied(MINE)))
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.on_reply(4, accepted(c.ballot, OTHERS.emptied(MINE)))
     assert c.verdict is Verdict.RECALLED
 
@@ -420,7 +422,7 @@ def test_a_joint_electorate_needs_both_quorums() -> None:
 def test_a_settled_tenure_can_be_the_outcome(purpose: Purpose, current: Tenure, verdict: Verdict) -> None:
     c = Candidate(purpose)
     c.on_reply(0, accepted(B1, current))
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     c.on_reply(1, accepted(B1, current))
     assert (c.verdict, c.outcome.tenure, c.outcome.round_trips) == (verdict, current, 1)
 
@@ -463,42 +465,42 @@ def test_a_settled_tenure_is_announced_if_a_voter_has_missed_it() -> None:
 def test_an_unsettled_read_waits_for_slow_voters_and_then_yields() -> None:
     c = Candidate(Purpose.QUERY)
     c.hear_all(accepted(B1, OTHERS), FRESH)
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     assert c.c.wake_at_s == c.now_s + PACE.grace_s
     c.wake()
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
 def test_an_unsettled_read_yields_at_once_if_all_living_voters_have_answered() -> None:
     c = Candidate(Purpose.QUERY, alive=[0, 1])
     c.hear_all(accepted(B1, OTHERS), FRESH)
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
 def test_a_query_completes_what_is_under_way_after_three_unsettled_reads() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(2):
         c.hear_all(*UNSETTLED)
-        assert c.is_in(Phase.YIELD)
+        assert c.is_in(OperationPhase.YIELD)
         c.wake()
-        assert c.is_in(Phase.READ)
+        assert c.is_in(OperationPhase.READ)
     c.hear_all(*UNSETTLED)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
 
 
 def test_a_query_reads_twice_before_it_outbids_others_again() -> None:
     c = Candidate(Purpose.QUERY, pace=PACE._replace(reads=1))
     c.hear_all(*UNSETTLED)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     assert c.c.unsettled == 1
     c = Candidate(Purpose.QUERY)
     for _ in range(3):
         c.hear_all(*UNSETTLED)
-        if c.is_in(Phase.YIELD):
+        if c.is_in(OperationPhase.YIELD):
             c.wake()
     reads = 0
     c.hear_all(*[Register(Ballot(9, b"x"))] * 3)
-    while not c.is_in(Phase.PREPARE):
+    while not c.is_in(OperationPhase.PREPARE):
         c.wake()
         c.hear_all(*UNSETTLED)
         reads += 1
@@ -528,7 +530,7 @@ def test_three_answers_of_one_voter_count_once() -> None:
     c = standing()
     for _ in range(3):
         c.on_reply(0, c.voted())
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
     assert len(c.c.states) == 1
 
 
@@ -547,14 +549,14 @@ def test_answers_to_an_earlier_attempt_do_not_count_in_the_next() -> None:
     assert c.c.attempt != late
     for voter in range(3):
         c.on_state(c.answer(voter, FRESH)._replace(attempt=late))
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     assert not c.c.states
 
 
 def test_late_votes_decide_a_stand_that_has_yielded() -> None:
     c = yielded_after_a_stand()
     c.on_reply(1, c.promised())
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     c.hear_all(*[c.voted()] * 3)
     assert (c.verdict, c.outcome.chosen) == (Verdict.WON, Chosen(c.c.base.ballot.fast, c.voted().tenure))
 
@@ -565,10 +567,10 @@ def test_late_acceptances_decide_what_has_yielded() -> None:
     assert isinstance(c.last, Accept)
     done = accepted(c.ballot, c.last.tenure)
     c.on_reply(0, done)
-    while not c.is_in(Phase.YIELD):
+    while not c.is_in(OperationPhase.YIELD):
         c.wake()
     c.on_reply(1, accepted(B1, OTHERS, c.ballot))
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     c.on_reply(2, done)
     assert (c.verdict, c.outcome.yes) == (Verdict.RECALLED, ids(0, 2))
 
@@ -578,10 +580,10 @@ def test_answers_to_a_read_do_not_decide_an_earlier_ballot() -> None:
     vote = c.voted(promised=Ballot(2**40, b"x"))
     c.wake()
     c.hear_all(accepted(B2, OTHERS), Register(B2))
-    while not c.is_in(Phase.YIELD):
+    while not c.is_in(OperationPhase.YIELD):
         c.wake()
     c.hear_all(*[vote] * 3)
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
 def test_a_finished_operation_ignores_all_events() -> None:
@@ -619,19 +621,19 @@ def test_a_repeated_message_is_the_same() -> None:
         c.wake()
     assert c.sent == [c.sent[0]] * PACE.asks
     c.wake()
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
 
 
-@pytest.mark.parametrize("phase", [Phase.PREPARE, Phase.ACCEPT])
-def test_every_phase_asks_again_and_then_yields(phase: Phase) -> None:
+@pytest.mark.parametrize("phase", [OperationPhase.PREPARE, OperationPhase.ACCEPT])
+def test_every_phase_asks_again_and_then_yields(phase: OperationPhase) -> None:
     c = recalling()
-    if phase is Phase.ACCEPT:
+    if phase is OperationPhase.ACCEPT:
         c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert c.is_in(phase)
     first, known_messages = c.last, len(c.sent)
     while c.is_in(phase):
         c.wake()
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     assert c.sent[known_messages:] == [first] * (PACE.asks - 1)
 
 
@@ -639,7 +641,7 @@ def test_a_read_repeats_its_message_until_the_time_limit() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(20):
         c.wake()
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     assert c.sent == [c.sent[0]] * 21
 
 
@@ -648,7 +650,7 @@ def test_yielding_waits_for_a_random_time(jitter: float, wait_s: float) -> None:
     c = standing()
     c.rng.jitter_value = jitter
     c.hear_all(Register(B4), Register(B4))
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     assert c.c.wake_at_s == pytest.approx(c.now_s + wait_s)
 
 
@@ -657,11 +659,11 @@ def test_waits_grow_with_each_attempt_up_to_eight_times() -> None:
     waits = []
     for _ in range(10):
         for _ in range(10):
-            if not c.is_in(Phase.PREPARE):
+            if not c.is_in(OperationPhase.PREPARE):
                 c.wake()
                 c.hear_all(*UNSETTLED)
         c.hear_all(*[Register(Ballot(c.ballot.round + 1, b"x"))] * 3)
-        assert c.is_in(Phase.YIELD)
+        assert c.is_in(OperationPhase.YIELD)
         waits.append(round((c.c.wake_at_s - c.now_s) / (PACE.yield_min_s + PACE.yield_max_s) * 2, 3))
     assert waits == [1, 2, 3, 4, 5, 6, 7, 8, 8, 8]
 
@@ -672,7 +674,7 @@ def test_a_new_attempt_has_a_new_id_and_a_higher_ballot() -> None:
     c.hear_all(Register(Ballot(20, b"x")), Register(Ballot(20, b"x")))
     c.wake()
     c.settle(ZERO, VACANT)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     assert c.ballot.round == 21
     assert c.ballot.proposer == c.c.attempt != first.proposer
 
@@ -680,7 +682,7 @@ def test_a_new_attempt_has_a_new_id_and_a_higher_ballot() -> None:
 def test_an_operation_ends_after_two_questions_if_too_few_voters_are_alive() -> None:
     c = Candidate(local=FRESH, alive=[0])
     c.wake([0])
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     c.wake([0])
     assert c.verdict is Verdict.NO_QUORUM
     assert c.outcome.silent == ("n0", "n1", "n2")
@@ -690,15 +692,15 @@ def test_an_operation_with_retry_keeps_asking() -> None:
     c = Candidate(local=FRESH, alive=[0], retry=True)
     for _ in range(10):
         c.wake([0])
-    assert c.is_in(Phase.READ)
+    assert c.is_in(OperationPhase.READ)
     c.hear_all(FRESH, FRESH)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
 
 
 def test_a_quorum_that_answers_counts_although_serf_shows_it_dead() -> None:
     c = Candidate(local=FRESH, alive=[0])
     c.hear_all(FRESH, FRESH)
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
 
 
 def test_an_operation_that_ends_before_a_proposal_cannot_take_effect() -> None:
@@ -737,7 +739,7 @@ def test_a_second_attempt_prepares_with_the_same_claim() -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(ZERO, VACANT)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.hear_all(*[Register(c.ballot)] * 2)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == VACANT.filled_by("n0", MINE)
@@ -747,7 +749,7 @@ def pending_in_term_three() -> Candidate:
     """A candidate that stood on the vacancy of term 2, which only its own ledger showed."""
     c = Candidate(local=accepted(B2, EMPTIED))
     c.on_reply(0, c.voted())
-    while not c.is_in(Phase.YIELD):
+    while not c.is_in(OperationPhase.YIELD):
         c.wake()
     assert c.c.pending == (3, 3)
     c.wake()
@@ -760,7 +762,7 @@ def test_a_read_reports_no_outcome_for_a_term_below_the_pending_one(
 ) -> None:
     c = pending_in_term_three()
     c.settle(B1, current)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.hear_all(*[accepted(B1, current, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == current
@@ -775,11 +777,11 @@ def test_both_terms_stay_pending_if_a_lower_vacancy_is_filled() -> None:
     assert isinstance(c.last, Accept)
     assert c.last.tenure == VACANT.filled_by("n0", MINE)
     c.hear_all(*[Register(Ballot(99, b"x"))] * 3)
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     assert c.c.pending == (1, 3)
     c.wake()
     c.settle(B4, OTHERS)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
 
 
 def test_an_accept_can_end_as_unknown() -> None:
@@ -796,7 +798,7 @@ def test_an_accept_can_end_as_unknown() -> None:
 def test_a_recall_tries_again_if_the_holder_is_still_there() -> None:
     c = recall_again()
     c.settle(B1, OTHERS)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
     assert c.last.tenure == OTHERS.emptied(MINE)
@@ -808,7 +810,7 @@ def test_a_recall_tries_again_if_the_holder_is_still_there() -> None:
 def test_a_fast_win_needs_the_requested_votes() -> None:
     c = standing(n=5, at_least=5)
     c.hear_all(*[c.voted()] * 4)
-    assert not c.is_in(Phase.DONE)
+    assert not c.is_in(OperationPhase.DONE)
     c.on_reply(4, c.voted())
     assert c.verdict is Verdict.WON
     assert c.outcome.required == 5
@@ -817,11 +819,11 @@ def test_a_fast_win_needs_the_requested_votes() -> None:
 def test_an_accept_needs_the_requested_votes() -> None:
     c = recalling(n=5, at_least=4)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 3)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     c.on_reply(3, accepted(B1, OTHERS, c.ballot))
     vacancy = accepted(c.ballot, OTHERS.emptied(MINE))
     c.hear_all(vacancy, vacancy, vacancy)
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.on_reply(3, vacancy)
     assert c.verdict is Verdict.RECALLED
 
@@ -829,7 +831,7 @@ def test_an_accept_needs_the_requested_votes() -> None:
 def test_the_requested_votes_never_lower_the_quorum() -> None:
     c = standing(at_least=1)
     c.on_reply(0, c.voted())
-    assert c.is_in(Phase.STAND)
+    assert c.is_in(OperationPhase.STAND)
 
 
 def test_a_read_reports_no_win_with_fewer_than_the_requested_votes() -> None:
@@ -838,11 +840,11 @@ def test_a_read_reports_no_win_with_fewer_than_the_requested_votes() -> None:
     c.wake()
     mine = accepted(c.ballot, VACANT.filled_by("n0", MINE))
     c.hear_all(mine, mine)
-    while not c.is_in(Phase.YIELD):
+    while not c.is_in(OperationPhase.YIELD):
         c.wake()
     c.wake()
     c.hear_all(mine, mine, FRESH)
-    assert not c.is_in(Phase.DONE), f"won with two votes, and says {len(c.outcome.yes)}"
+    assert not c.is_in(OperationPhase.DONE), f"won with two votes, and says {len(c.outcome.yes)}"
 
 
 @pytest.mark.parametrize("number", range(4))
@@ -860,7 +862,7 @@ def test_silent_voters_are_named_if_there_is_no_quorum(number: int) -> None:
 @pytest.mark.parametrize("slot", ["7", "6"])
 def test_a_used_slot_is_reported_after_an_accept_or_a_read(slot: str) -> None:
     c = Candidate(slot=slot, local=accepted(B1, HAD_7))
-    assert c.is_in(Phase.READ), "the own ledger decides nothing"
+    assert c.is_in(OperationPhase.READ), "the own ledger decides nothing"
     c.hear_all(*[known(B1, HAD_7)] * 2)
     assert (c.verdict, c.outcome.tenure) == (Verdict.TAKEN, HAD_7)
     assert c.outcome.no == ids(0, 1)

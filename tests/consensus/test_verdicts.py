@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Accept, Read, Register, Stand
-from polity_cli.consensus.operation import Phase, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.verdicts import own_tenure
 from tests.consensus.candidates import (
@@ -49,7 +49,7 @@ from tests.consensus.candidates import (
 )
 def test_an_election_reads_first_if_its_ledger_has_no_vacancy(local: Register | None, why: str) -> None:
     c = Candidate(local=local)
-    assert c.is_in(Phase.READ), why
+    assert c.is_in(OperationPhase.READ), why
     assert isinstance(c.last, Read)
 
 
@@ -69,7 +69,7 @@ def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: 
     c = giving(term=1)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     c.hear_all(*[Register(B4, B1, OTHERS)] * 2)
-    assert (c.is_in(Phase.YIELD), c.c.pending) == (True, (3, 3))
+    assert (c.is_in(OperationPhase.YIELD), c.c.pending) == (True, (3, 3))
     c.wake()
     c.settle(B4, settled)
     assert c.verdict is verdict
@@ -89,7 +89,7 @@ def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() 
     c = recalling(holder="n9", pace=PACE._replace(reads=1))
     c.hear_all(*UNSETTLED)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
-    assert c.is_in(Phase.ACCEPT)
+    assert c.is_in(OperationPhase.ACCEPT)
     c.give_up()
     assert c.verdict is Verdict.NO_QUORUM
 
@@ -136,7 +136,7 @@ def test_a_settled_vacancy_after_another_claim_ends_the_doubt() -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(B4, EMPTIED)
-    assert c.is_in(Phase.PREPARE)
+    assert c.is_in(OperationPhase.PREPARE)
     assert c.c.pending is None
     c.hear_all(*[accepted(B4, EMPTIED, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
@@ -199,7 +199,7 @@ def test_a_slot_is_reported_as_taken_only_if_the_winner_is_known(vacancy: Tenure
     c.on_reply(0, accepted(ZERO.fast, VACANT.filled_by("n0", MINE, "7"), c.c.ballot))
     for _ in range(PACE.asks):
         c.wake()
-    assert c.is_in(Phase.YIELD)
+    assert c.is_in(OperationPhase.YIELD)
     c.wake()
     c.hear_all(*[known(B3, vacancy)] * 2)
     assert c.verdict is verdict

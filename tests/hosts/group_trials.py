@@ -14,8 +14,8 @@ from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members import observer, starts
-from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.members import starts, unit_watcher
+from polity_cli.units.members.duty import Duty, MemberWish
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.members import Members
 from polity_cli.units.tie import Tie
@@ -95,11 +95,11 @@ class Tied:
         self._is_pinned = False
         self.group = Group(self.tie, self.definition, self._wakeup.wake)
         self._progress = self._progress or self._all_due()
-        self.group.apply(Wish(Duty.RUN), {})
+        self.group.apply(MemberWish(Duty.RUN), {})
         self.verdict = run_in_thread("loop", self._loop)
 
     def _all_due(self):
-        return starts.Progress.all_due(self.definition.units, monotonic())
+        return starts.StartProgress.all_due(self.definition.units, monotonic())
 
     def _loop(self):
         started_s = 0
@@ -110,19 +110,19 @@ class Tied:
                 if not facts.is_current:
                     continue
                 if self._is_pinned:
-                    step = starts.next_pinned_step(self._progress, facts.look, facts.now_s)
+                    step = starts.next_pinned_step(self._progress, facts.snapshot, facts.now_s)
                 else:
-                    step = starts.next_step(self._progress, facts.look, facts)
+                    step = starts.next_step(self._progress, facts.snapshot, facts)
                 if step.end is not None:
                     return step.end.why
                 self._progress = step.progress
                 self.group.apply(step.wish, {})
             if step.wish.crashed:
                 self.causes.append(step.warning.partition(". Starting")[0])
-            is_up = not facts.look.why_not_up
-            if self.ups[-1:] != [is_up] or started_s != facts.look.latest_s("ActiveEnter"):
+            is_up = not facts.snapshot.why_not_up
+            if self.ups[-1:] != [is_up] or started_s != facts.snapshot.latest_s("ActiveEnter"):
                 self.ups.append(is_up)
-            started_s = facts.look.latest_s("ActiveEnter")
+            started_s = facts.snapshot.latest_s("ActiveEnter")
         return ""
 
     @property
@@ -141,7 +141,7 @@ class Tied:
         self._abandoned.set()
         self._wakeup.wake()
         self.verdict.result(30)
-        self.group.apply(Wish(Duty.LEAVE), {})
+        self.group.apply(MemberWish(Duty.LEAVE), {})
 
     def wait_until(self, *, is_up):
         until(lambda: self.verdict.done() or self.ups[-1:] == [is_up], f"on_up({is_up})")
@@ -156,7 +156,7 @@ class Tied:
     def begin_stop(self):
         self.abandon()
         self._progress = None
-        self.group.apply(Wish(Duty.STOP), {})
+        self.group.apply(MemberWish(Duty.STOP), {})
         return self.group.removal
 
     def stop(self):
@@ -280,7 +280,7 @@ def the_parts_of_a_server_are_watched_and_stop_after_it():
 
 @trial
 def a_container_under_a_oneshot_unit_is_up_only_while_it_is_seen():
-    observer._LONGEST_PAUSE_S = 0.1
+    unit_watcher._LONGEST_PAUSE_S = 0.1
     Path("/usr/local/bin/podman").write_text(ENGINE)
     sh("chmod +x /usr/local/bin/podman")
     install("inner.service", SLEEPS)
@@ -343,7 +343,7 @@ def systemd_is_asked_only_after_a_change_also_when_it_has_executed_itself_again(
         sh(f"systemctl {verb}")
         until(lambda: reloads, verb)
     members = Members(Tie.of("chatty-1"), Definition("role", ("chatty-1.service",)))
-    watching = observer.Observer(members, systemd_signals.listener)
+    watching = unit_watcher.UnitWatcher(members, systemd_signals.listener)
 
     def is_calm():
         states = watching.look()
@@ -354,8 +354,8 @@ def systemd_is_asked_only_after_a_change_also_when_it_has_executed_itself_again(
     sh("systemctl start chatty-1")
     until(is_calm, "status lines to cause no look")
     pid = int(show("chatty-1", "MainPID")).to_bytes(4, sys.byteorder)
-    assert (systemd_signals.Kind.MAIN_PID, "chatty-1.service", pid) in heard
-    observer._LONGEST_PAUSE_S = 3600
+    assert (systemd_signals.SignalKind.MAIN_PID, "chatty-1.service", pid) in heard
+    unit_watcher._LONGEST_PAUSE_S = 3600
     crash("chatty-1")
     watching.wait(Stop())
     assert watching.look()["chatty-1.service"]["ActiveState"] != "active"

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from polity_cli.jobs import environment, install, limits, program, umask
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.limits import Limit, limits_of, own_limit
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 
 DAEMON, ROOT = pwd.getpwnam("daemon"), pwd.getpwuid(0)
-JOB = Definition("sync", ("env",), Schedule("@daily", "UTC"), has_cron_environment=True)
+JOB = JobDefinition("sync", ("env",), Schedule("@daily", "UTC"), has_cron_environment=True)
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root starts a job")
 
 
@@ -28,7 +28,7 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def output_of(job: Definition) -> list[str]:
+def output_of(job: JobDefinition) -> list[str]:
     return subprocess.check_output(program.command_of(job), text=True).splitlines()
 
 

@@ -17,9 +17,9 @@ from polity_cli.config.settings import load
 from polity_cli.errors import BadInput
 from polity_cli.jobs import admission, output, unit_files
 from polity_cli.jobs.crontab import crontab_line
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import added_jobs, problems_of
-from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, State
+from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, OutputState
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import zone_name
@@ -29,7 +29,9 @@ from tests.support import releases
 from tests.support.shapes import mismatches
 
 SETTINGS = load(environ={})
-JOB = Definition("backup", ("true", "secret"), Schedule("0 3 * * *", "UTC"), {"retries": "2"}, since=1 << 30)
+JOB = JobDefinition(
+    "backup", ("true", "secret"), Schedule("0 3 * * *", "UTC"), {"retries": "2"}, since=1 << 30
+)
 SLOT = "2026-11-24T03:00Z+try2"
 ODD = ("%H", "$HOME", ";", "", "--", "--user=x", "a\\%b\\\\", "'\"", "é")
 
@@ -42,7 +44,7 @@ def _folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", os.environ["PATH"])  # `add` sets that of a job
 
 
-def write(job: Definition) -> None:
+def write(job: JobDefinition) -> None:
     for path, text in JobUnits.of(job.role).files(job, ["/usr/bin/polity"]).items():
         Path(path).write_text(text)
 
@@ -74,11 +76,11 @@ def test_a_job_is_read_as_it_was_written() -> None:
         JOB._replace(argv=("echo", *ODD), user="1", chdir="/a b", with_service="-db", options={"reason": ""}),
     ],
 )
-def test_the_printed_line_adds_the_same_job(job: Definition, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_printed_line_adds_the_same_job(job: JobDefinition, monkeypatch: pytest.MonkeyPatch) -> None:
     assert added_by(job.add_words(), monkeypatch) == job._replace(since=0)
 
 
-def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> Definition:
+def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition:
     added = []
     monkeypatch.setattr(job_add, "carry_out", lambda _, job, **__: added.append(job) or Answer({}))
     for name in [name for name in os.environ if name.startswith(("POLITY_", "SERF_"))]:
@@ -132,23 +134,23 @@ def test_only_the_latest_attempts_are_kept(tmp_path: Path) -> None:
     for number in range(KEPT_ATTEMPTS + 1):
         output.save(JOB, str(tmp_path), str(number), b"end", 9)
         os.utime(tmp_path / f"output/backup/{number}", (number, number))
-    assert (ask("0"), ask("1")) == (Output(State.NOT_KEPT), Output(State.SHOWN, b"end", 9))
+    assert (ask("0"), ask("1")) == (Output(OutputState.NOT_KEPT), Output(OutputState.SHOWN, b"end", 9))
 
 
 @pytest.mark.parametrize("was_private", [True, False])
 def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, was_private: bool) -> None:
     output.save(JOB._replace(is_private=was_private), str(tmp_path), SLOT, b"secret", 6)
     write(JOB._replace(is_private=not was_private))
-    assert ask() == Output(State.PRIVATE)
-    assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(State.SHOWN, b"secret", 6)
+    assert ask() == Output(OutputState.PRIVATE)
+    assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(OutputState.SHOWN, b"secret", 6)
 
 
 def test_a_question_reaches_no_other_file(tmp_path: Path) -> None:
     write(JOB)
     for role in ("backup", "other"):
         output.save(JOB._replace(role=role), str(tmp_path), SLOT, b"secret", 6)
-    assert {ask(slot).state for slot in (f"../other/{SLOT}", "1\0", None, [])} == {State.NOT_KEPT}
-    assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {State.NOT_ADDED}
+    assert {ask(slot).state for slot in (f"../other/{SLOT}", "1\0", None, [])} == {OutputState.NOT_KEPT}
+    assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {OutputState.NOT_ADDED}
 
 
 def test_arguments_stay_text_in_a_crontab() -> None:

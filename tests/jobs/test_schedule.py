@@ -4,28 +4,28 @@ from datetime import UTC, datetime
 
 import pytest
 
-from polity_cli.jobs.schedule import Effect, Schedule, effect_of_change
+from polity_cli.jobs.schedule import Schedule, ScheduleEffect, effect_of_change
 
 
 @pytest.mark.parametrize(
     ("old", "new", "hour", "effect"),
     [
-        ("0 3 * * *", "0 5 * * *", 4, Effect.EXTRA),
-        ("0 3 * * *", "0 20 * * *", 12, Effect.EXTRA),
-        ("0 23 * * *", "0 1 * * *", 0, Effect.EXTRA),
-        ("0 5 * * *", "0 3 * * *", 4, Effect.SKIPPED),
-        ("0 20 * * *", "0 3 * * *", 12, Effect.SKIPPED),
-        ("0 3 1 * *", "0 3 28 * *", 12, Effect.EXTRA),
-        ("0 3 28 * *", "0 3 1 * *", 12, Effect.SKIPPED),
-        ("0 3 * * mon", "0 3 * * fri", 12, Effect.EXTRA),
-        ("0 3 * * wed", "0 3 * * mon", 12, Effect.SKIPPED),
-        ("0 3 * * *", "0 5 * * *", 12, Effect.NONE),
-        ("0 5 * * *", "0 3 * * *", 12, Effect.NONE),
-        ("0 3 * * *", "0 * * * *", 12, Effect.NONE),
-        ("0 * * * *", "0 3 * * *", 12, Effect.NONE),
+        ("0 3 * * *", "0 5 * * *", 4, ScheduleEffect.EXTRA),
+        ("0 3 * * *", "0 20 * * *", 12, ScheduleEffect.EXTRA),
+        ("0 23 * * *", "0 1 * * *", 0, ScheduleEffect.EXTRA),
+        ("0 5 * * *", "0 3 * * *", 4, ScheduleEffect.SKIPPED),
+        ("0 20 * * *", "0 3 * * *", 12, ScheduleEffect.SKIPPED),
+        ("0 3 1 * *", "0 3 28 * *", 12, ScheduleEffect.EXTRA),
+        ("0 3 28 * *", "0 3 1 * *", 12, ScheduleEffect.SKIPPED),
+        ("0 3 * * mon", "0 3 * * fri", 12, ScheduleEffect.EXTRA),
+        ("0 3 * * wed", "0 3 * * mon", 12, ScheduleEffect.SKIPPED),
+        ("0 3 * * *", "0 5 * * *", 12, ScheduleEffect.NONE),
+        ("0 5 * * *", "0 3 * * *", 12, ScheduleEffect.NONE),
+        ("0 3 * * *", "0 * * * *", 12, ScheduleEffect.NONE),
+        ("0 * * * *", "0 3 * * *", 12, ScheduleEffect.NONE),
     ],
 )
-def test_the_effect_of_a_change(old: str, new: str, hour: int, effect: Effect) -> None:
+def test_the_effect_of_a_change(old: str, new: str, hour: int, effect: ScheduleEffect) -> None:
     tuesday = datetime(2026, 11, 24, hour, 10, tzinfo=UTC)
     assert effect_of_change(Schedule(old, "UTC"), Schedule(new, "UTC"), tuesday) is effect
 

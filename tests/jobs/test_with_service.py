@@ -8,7 +8,7 @@ import pytest
 from polity_cli.errors import NotFit
 from polity_cli.jobs import with_service
 from polity_cli.jobs.command import CapturedCommand
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.reasons import ending_of
@@ -16,13 +16,13 @@ from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.wire.report import NodeReport, WorkReport
 
-DUMP = Definition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
+DUMP = JobDefinition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
 RUN = Job("dump", ("true",), Bounds(grace_s=0.2), wait=True)
 SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
 
 
 def command_with(
-    phase: str | None, monkeypatch: pytest.MonkeyPatch, job: Definition = DUMP
+    phase: str | None, monkeypatch: pytest.MonkeyPatch, job: JobDefinition = DUMP
 ) -> CapturedCommand:
     """The service has this phase on the node. With None, the agent does not answer."""
     reports = {} if phase is None else {"db1": NodeReport(work=(WorkReport("db", "service", phase=phase),))}

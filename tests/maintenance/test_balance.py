@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from polity_cli.maintenance.balance import Move, Options, plan
+from polity_cli.maintenance.balance import Move, SeatOptions, plan
 
 
 def draw(seed):
@@ -20,7 +20,7 @@ def draw(seed):
         share = rng.choice((0.3, 0.6, 1.0))
         standbys = [node for node in nodes if node not in holders and rng.random() < share]
         home = rng.choice([*holders, *standbys]) if rng.random() < 0.2 else None
-        services[str(rng.random())] = Options(frozenset(holders), frozenset(standbys), home)
+        services[str(rng.random())] = SeatOptions(frozenset(holders), frozenset(standbys), home)
     return services, {node: rng.choice((0, 0, 1, 3)) for node in nodes}
 
 
@@ -41,7 +41,7 @@ def after(services, moves):
         holders, standbys, home = moved[role]
         assert source in holders
         assert target in standbys
-        moved[role] = Options(holders - {source} | {target}, standbys - {target} | {source}, home)
+        moved[role] = SeatOptions(holders - {source} | {target}, standbys - {target} | {source}, home)
     return moved
 
 
@@ -67,7 +67,7 @@ def test_nine_services_on_three_nodes_become_three_each(seed):
     rng = Random(seed)
     nodes = {str(rng.random()) for _ in range(3)}
     holders = [rng.choice(sorted(nodes)[: 1 + seed % 3]) for _ in range(9)]
-    services = {str(rng.random()): Options(frozenset([it]), frozenset(nodes - {it})) for it in holders}
+    services = {str(rng.random()): SeatOptions(frozenset([it]), frozenset(nodes - {it})) for it in holders}
     moves = plan(services, {})
     moved = after(services, moves)
     assert Counter(node for options in moved.values() for node in options.holders) == dict.fromkeys(nodes, 3)
@@ -77,13 +77,13 @@ def test_nine_services_on_three_nodes_become_three_each(seed):
 
 def test_a_service_makes_room_for_one_that_can_go_nowhere_else():
     def on(holder, *standbys):
-        return Options(frozenset([holder]), frozenset(standbys))
+        return SeatOptions(frozenset([holder]), frozenset(standbys))
 
     services = {"a": on("n1"), "b": on("n1", "n2"), "c": on("n2", "n3")}
     assert plan(services, {}) == [Move("b", "n1", "n2"), Move("c", "n2", "n3")]
 
 
 def test_services_go_home_first_even_if_that_is_uneven():
-    free = Options(frozenset(["n2"]), frozenset(["n1"]))
-    away = Options(frozenset(["n1"]), frozenset(["n2"]), "n2")
+    free = SeatOptions(frozenset(["n2"]), frozenset(["n1"]))
+    away = SeatOptions(frozenset(["n1"]), frozenset(["n2"]), "n2")
     assert [move.role for move in plan({"a": free, "y": away, "z": away}, {})] == ["y", "z", "a"]

@@ -10,7 +10,7 @@ from polity_cli.consensus.tenure import LEASED, PAUSED, PINNED, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance import layout
-from polity_cli.maintenance.balance import Options
+from polity_cli.maintenance.balance import SeatOptions
 from polity_cli.transport.port import Node
 from polity_cli.wire.report import LONGEST_START_S, NodeReport, Phase, WorkReport
 
@@ -52,7 +52,7 @@ class World:
 
 
 def options(*standbys, home=None):
-    return {"web": Options(frozenset(["n1"]), frozenset(standbys), home)}
+    return {"web": SeatOptions(frozenset(["n1"]), frozenset(standbys), home)}
 
 
 STUCK = {

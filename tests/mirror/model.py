@@ -13,7 +13,7 @@ from collections import deque
 from typing import NamedTuple
 
 from polity_cli.units.storage.mirror import rules
-from polity_cli.units.storage.mirror.rules import Current, Link
+from polity_cli.units.storage.mirror.rules import Current, MirrorLink
 from tests.judges.operation import Violation
 from tests.mirror import pair as drbd
 from tests.mirror.pair import Pair
@@ -89,7 +89,7 @@ def _sent(world, call, value):
 def _keeper_steps(world):
     node, half, call = world.own, world.half, world.own.keeper
     idle = world.with_own(keeper=None)
-    if half.link is Link.DOWN:
+    if half.link is MirrorLink.DOWN:
         return
     if call is None:
         yield "reads the mark", world.with_own(keeper=Call("observe", node.current, is_latest=True))
@@ -160,7 +160,7 @@ def _faults(world):
     is_at_rest = not any(node.keeper or node.handler for node in (world.own, world.other))
     if is_at_rest and world.half.is_connected == pair.other.half.is_connected == pair.is_linked:
         yield "is rescued", rescued(world)
-        if world.half.is_usable and not world.half.is_primary and pair.other.half.link is Link.DOWN:
+        if world.half.is_usable and not world.half.is_primary and pair.other.half.link is MirrorLink.DOWN:
             yield "accepts the loss", written(world._replace(pair=drbd.forgive(pair)), Current.ACCEPTED)
 
 

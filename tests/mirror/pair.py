@@ -6,14 +6,14 @@ returns the next pair, or None if DRBD would not do that.
 
 from typing import NamedTuple
 
-from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
+from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 from tests.judges.operation import Violation
 
 UP_TO_DATE, CONSISTENT, OUTDATED, INCONSISTENT, DISKLESS, UNKNOWN = DiskState
 
 
 class Side(NamedTuple):
-    half: Half = Half(Link.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+    half: Half = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
     has_all: bool = True
     """Whether the disk has each confirmed write."""
     is_ahead: bool = False
@@ -113,10 +113,10 @@ def leave(pair):
     own, other, is_linked = pair
     if not is_linked or own.half.is_primary or not own.half.is_in_sync:
         return None
-    own = _parted(own, Link.STANDALONE, UNKNOWN)
+    own = _parted(own, MirrorLink.STANDALONE, UNKNOWN)
     if not other.half.is_primary:
-        return Pair(own, _parted(other, Link.CONNECTING, UNKNOWN), is_linked=False)
-    other = _parted(other, Link.CONNECTING, OUTDATED)._replace(is_ahead=True)
+        return Pair(own, _parted(other, MirrorLink.CONNECTING, UNKNOWN), is_linked=False)
+    other = _parted(other, MirrorLink.CONNECTING, OUTDATED)._replace(is_ahead=True)
     return Pair(own.showing(disk=OUTDATED), other, is_linked=False)
 
 
@@ -130,7 +130,7 @@ def time_out(pair):
         return None
     peer_disk = INCONSISTENT if half.peer_disk is INCONSISTENT else UNKNOWN
     freezes = half.is_primary and half.is_up_to_date and peer_disk is UNKNOWN
-    return _with(pair, _parted(pair.own, Link.CONNECTING, peer_disk).showing(is_frozen=freezes))
+    return _with(pair, _parted(pair.own, MirrorLink.CONNECTING, peer_disk).showing(is_frozen=freezes))
 
 
 def outdate_peer(pair):
@@ -143,11 +143,11 @@ def outdate_peer(pair):
 
 def handshake(pair):
     sides = pair.own, pair.other
-    if any(side.half.link is not Link.CONNECTING for side in sides):
+    if any(side.half.link is not MirrorLink.CONNECTING for side in sides):
         return None
     targets = _is_target(*sides), _is_target(*reversed(sides))
     if _is_refused(*sides) or _is_refused(*reversed(sides)):
-        apart = (side.showing(link=Link.STANDALONE)._replace(discards=False) for side in sides)
+        apart = (side.showing(link=MirrorLink.STANDALONE)._replace(discards=False) for side in sides)
         return Pair(*apart, is_linked=False)
     for side, peer, is_target in zip(sides, reversed(sides), targets, strict=True):
         if is_target and side.has_all and not peer.has_all:
@@ -173,7 +173,7 @@ def _is_refused(side, peer):
 
 
 def _connected(side, is_target):
-    side = side.showing(link=Link.CONNECTED, is_frozen=False)._replace(discards=False)
+    side = side.showing(link=MirrorLink.CONNECTED, is_frozen=False)._replace(discards=False)
     if is_target:
         return side.showing(disk=INCONSISTENT)._replace(has_all=False, is_ahead=False)
     return side.showing(disk=UP_TO_DATE) if side.half.is_usable else side
@@ -191,16 +191,16 @@ def finish_resync(pair):
 
 
 def up(pair):
-    if pair.own.half.link is not Link.DOWN:
+    if pair.own.half.link is not MirrorLink.DOWN:
         return None
-    return _with(pair, pair.own._replace(half=Half(Link.CONNECTING, *pair.own.stored), stored=None))
+    return _with(pair, pair.own._replace(half=Half(MirrorLink.CONNECTING, *pair.own.stored), stored=None))
 
 
 def connect(pair, *, discards):
     half = pair.own.half
-    if half.link is not Link.STANDALONE or (discards and half.is_primary):
+    if half.link is not MirrorLink.STANDALONE or (discards and half.is_primary):
         return None
-    return _with(pair, pair.own.showing(link=Link.CONNECTING)._replace(discards=discards))
+    return _with(pair, pair.own.showing(link=MirrorLink.CONNECTING)._replace(discards=discards))
 
 
 def asks_before_promotion(half):

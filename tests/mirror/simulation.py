@@ -20,8 +20,8 @@ from polity_cli.units.setup.mirrors import find_loss
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.mirror import drbd, handler, resources
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Link
-from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.units.storage.mirror.rules import MirrorLink
+from polity_cli.units.storage.mirror.storage import MirrorStorage
 from tests.judges.operation import Violation
 from tests.mirror import pair as kernel
 from tests.mirror.pair import Pair
@@ -65,8 +65,8 @@ class Mirrored(Ties):
 
     def _set_up(self, patch):
         super()._set_up(patch)
-        patch.setattr(registry, "storage_of", lambda definition: Mirror(definition, ["/dev/drbd0"]))
-        patch.setattr(Mirror, "resource", lambda _: _RESOURCE)
+        patch.setattr(registry, "storage_of", lambda definition: MirrorStorage(definition, ["/dev/drbd0"]))
+        patch.setattr(MirrorStorage, "resource", lambda _: _RESOURCE)
         patch.setattr(resources, "find", lambda _: _RESOURCE)
         patch.setattr(resources, "flaws", lambda _: ())
         patch.setattr(drbd, "observe", lambda _: self._half(current().node))
@@ -209,7 +209,7 @@ class Mirrored(Ties):
 
         def is_whole():
             half = self._half("n0")
-            return half.link is Link.CONNECTED and half.is_in_sync and self.marked == "(both)"
+            return half.link is MirrorLink.CONNECTED and half.is_in_sync and self.marked == "(both)"
 
         self._net.run(self._net.now_s + 60, done=is_whole)
         if not is_whole():

@@ -14,8 +14,8 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.setup.mirrors import check_name
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import drbd
-from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
-from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.report import WorkReport
 
 STATUS = """version: 8.4.11 (api:1/proto:86-101)
@@ -41,14 +41,14 @@ def texts(monkeypatch):
 
 
 def mirror():
-    return Mirror(Definition("db", ("srv.mount",), fence="disk"), ["/dev/drbd0"])
+    return MirrorStorage(Definition("db", ("srv.mount",), fence="disk"), ["/dev/drbd0"])
 
 
 def test_each_device_has_its_own_state(texts):
-    sending = Half(Link.CONNECTED, DiskState.UP_TO_DATE, DiskState.INCONSISTENT, is_primary=True)
+    sending = Half(MirrorLink.CONNECTED, DiskState.UP_TO_DATE, DiskState.INCONSISTENT, is_primary=True)
     assert drbd.observe(0) == sending._replace(synced_percent=7)
     assert drbd.observe(1) == drbd.observe(2) == Half()
-    assert drbd.observe(10) == Half(Link.STANDALONE, is_primary=True, is_frozen=True)
+    assert drbd.observe(10) == Half(MirrorLink.STANDALONE, is_primary=True, is_frozen=True)
 
 
 @pytest.mark.parametrize("source", ["/dev/drbd0", "/dev/drbd/by-res/r0/0"])

@@ -10,20 +10,20 @@ from polity_cli.http.metrics import _mirrors
 from polity_cli.status.judge import judge
 from polity_cli.system.clock import utc
 from polity_cli.units.storage.mirror import marks
-from polity_cli.units.storage.mirror.findings import View, fields_of
-from polity_cli.units.storage.mirror.rules import Current, Half, Link
+from polity_cli.units.storage.mirror.findings import MirrorView, fields_of
+from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.pair import DISKLESS, INCONSISTENT, UP_TO_DATE
 from tests.status.facts import NOW, held, service
 
-ALONE = Half(Link.CONNECTING, UP_TO_DATE)
-WHOLE = Half(Link.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+ALONE = Half(MirrorLink.CONNECTING, UP_TO_DATE)
+WHOLE = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
 
 
 def report(phase, half, current, **options):
     marked = () if current is Current.BOTH else ("db1", NOW - 60)
-    fields = fields_of(View("r0", half, current, *marked), **options)
+    fields = fields_of(MirrorView("r0", half, current, *marked), **options)
     why = fields["mirror_obstacle"]
     return WorkReport(
         "web", "service", "tie", fence="disk", phase=phase, why=why, seat="web", term=1, **fields

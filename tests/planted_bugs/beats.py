@@ -7,7 +7,7 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.run import confirmer
 from polity_cli.voter import beats, bound, events, handler, leases
 from polity_cli.voter.beats import BeatVoter
-from polity_cli.voter.bound import Kept
+from polity_cli.voter.bound import KeptLease
 from polity_cli.wire import codec
 from tests.planted_bugs.checks import RandomRuns, Runs
 from tests.planted_bugs.registry import bug
@@ -184,7 +184,7 @@ def _after_adopting(patch, left_ms):
     def adopt(self, writer, reader):
         shipped(self, writer, reader)
         notes, bound_ms = writer.noted_leases()
-        self.memory.kept = {it.role: Kept(it, beats._now_ms() + left_ms(it, bound_ms)) for it in notes}
+        self.memory.kept = {it.role: KeptLease(it, beats._now_ms() + left_ms(it, bound_ms)) for it in notes}
 
     patch.setattr(BeatVoter, "adopt", adopt)
 
@@ -207,7 +207,7 @@ def a_process_without_the_memory_ignores_notes(patch):
     shipped = bound.seen_through
 
     def seen_through(rows, kept, now_ms):
-        return shipped(rows, {it.role: Kept(it, 0) for it in bound.notes(rows)} | dict(kept), now_ms)
+        return shipped(rows, {it.role: KeptLease(it, 0) for it in bound.notes(rows)} | dict(kept), now_ms)
 
     patch.setattr(bound, "seen_through", seen_through)
 
@@ -253,8 +253,8 @@ def a_list_ignores_the_notes(patch):
 
 def _running_without_notes(shipped):
     def running(db, memory):
-        over = bound.Memory()
-        over.kept = {it.role: Kept(it, 0) for it in leases.noted(db)[0]}
+        over = bound.LeaseMemory()
+        over.kept = {it.role: KeptLease(it, 0) for it in leases.noted(db)[0]}
         return shipped(db, over)
 
     return running

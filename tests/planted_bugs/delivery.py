@@ -17,7 +17,7 @@ from polity_cli.consensus.ballot import CLASSIC, ZERO, Ballot
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Proposer, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import Deadline
@@ -268,7 +268,7 @@ def a_refusal_counts_as_agreement(patch: Patch) -> None:
         c: Proposer, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Proposer]:
         if isinstance(reply, m.Refusal):
-            accepted = (c.ballot, c.proposal) if c.phase is Phase.ACCEPT else (ZERO, VACANT)
+            accepted = (c.ballot, c.proposal) if c.phase is OperationPhase.ACCEPT else (ZERO, VACANT)
             reply = m.State(
                 reply.attempt,
                 reply.voter,

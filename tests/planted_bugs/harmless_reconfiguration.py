@@ -74,7 +74,7 @@ def a_ballot_goes_on_in_the_next_epoch(patch: Patch) -> None:
     shipped = proposer.enter_epoch
 
     def enter_epoch(c: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
-        if c.phase not in (operation.Phase.PREPARE, operation.Phase.ACCEPT):
+        if c.phase not in (operation.OperationPhase.PREPARE, operation.OperationPhase.ACCEPT):
             return shipped(c, electorate, now_s, rng)
         c = c._replace(electorate=electorate, alive=frozenset(e.voter for e in electorate.voters))
         return proposer._enter(c, c.phase, now_s)

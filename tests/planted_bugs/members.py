@@ -6,7 +6,7 @@ from polity_cli.units import job_lock
 from polity_cli.units.members import starts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
-from polity_cli.units.members.look import Look
+from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, obedience
 from tests.planted_bugs.checks import RandomTies
@@ -22,17 +22,17 @@ def a_service_is_not_bound_to_its_mounts(patch):
 
 @bug(RandomTies("M2", first=56))
 def only_the_starts_of_polity_get_the_start_period(patch):
-    patch.setattr(Look, "latest_s", lambda *_: 0.0)
+    patch.setattr(UnitSnapshot, "latest_s", lambda *_: 0.0)
 
 
 @bug(RandomTies("M3"))
 def a_unit_with_a_job_counts_as_up(patch):
-    shipped = Look.why_not_up.fget
+    shipped = UnitSnapshot.why_not_up.fget
 
-    def why_not_up(look):
-        return "" if any(state["Job"] for state in look.states.values()) else shipped(look)
+    def why_not_up(snapshot):
+        return "" if any(state["Job"] for state in snapshot.states.values()) else shipped(snapshot)
 
-    patch.setattr(Look, "why_not_up", property(why_not_up))
+    patch.setattr(UnitSnapshot, "why_not_up", property(why_not_up))
 
 
 @bug(RandomTies("M4", first=86))
@@ -54,7 +54,7 @@ def a_pin_leaves_the_timer_of_systemd_running(patch):
 
 @bug(RandomTies("M6"))
 def a_start_under_a_pin_is_left_to_systemd(patch):
-    patch.setattr(starts, "_complete_start", lambda unit, progress, *_: starts.Step(progress))
+    patch.setattr(starts, "_complete_start", lambda unit, progress, *_: starts.StartStep(progress))
 
 
 @bug(RandomTies("M6", first=34))

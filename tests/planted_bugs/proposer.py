@@ -11,7 +11,7 @@ from polity_cli.consensus import operation, proposer, tally, verdicts
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness, Step
-from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
 from tests.model.operations.small_cases import (
@@ -70,7 +70,7 @@ def a_no_that_names_the_candidate_is_a_loss(patch: Patch) -> None:
 
     def judge(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
-        return Verdict.LOST if c.phase is Phase.STAND and verdict is Verdict.WON else verdict
+        return Verdict.LOST if c.phase is OperationPhase.STAND and verdict is Verdict.WON else verdict
 
     patch.setattr(verdicts, "verdict", judge)
 
@@ -156,7 +156,7 @@ def a_candidate_never_prepares(patch: Patch) -> None:
     def wake(
         c: Proposer, now_s: float, rng: Randomness, alive: Collection[bytes] | None = None, codec: Any = None
     ) -> Step[Proposer]:
-        if c.phase is Phase.YIELD and c.stood is not None:
+        if c.phase is OperationPhase.YIELD and c.stood is not None:
             return proposer._stand(c, c.base, now_s, rng)
         return shipped(c, now_s, rng, alive, codec)
 
@@ -280,7 +280,7 @@ def a_proposal_is_announced_as_chosen(patch: Patch) -> None:
     def give_up(c: Proposer) -> Step[Proposer]:
         step = shipped(c)
         outcome = step.state.outcome
-        if c.phase is not Phase.ACCEPT or outcome is None or c.proposal is None:
+        if c.phase is not OperationPhase.ACCEPT or outcome is None or c.proposal is None:
             return step
         return Step(step.state._replace(outcome=outcome._replace(chosen=Chosen(c.ballot, c.proposal))))
 

@@ -122,12 +122,12 @@ def the_holder_does_not_check_its_reservation(patch):
 
 @bug(_finds("D3", Incident(3.0, "n0", San.LOG_IN), span_s=4.0))
 def the_key_of_a_lost_session_counts_for_the_new_one(patch):
-    patch.setattr(scsi.Disk, "is_registered", lambda disk, key: key in disk.keys())  # noqa: SIM118
+    patch.setattr(scsi.ScsiDisk, "is_registered", lambda disk, key: key in disk.keys())  # noqa: SIM118
 
 
 @bug(_finds("D3", paths=TWO_PATHS, span_s=2.0))
 def only_one_path_is_registered(patch):
-    patch.setattr(scsi.MultipathDisk, "register", scsi.Disk.register)
+    patch.setattr(scsi.MultipathDisk, "register", scsi.ScsiDisk.register)
 
 
 @bug(_finds("D1", CUT, Incident(11.0, "n0", San.LOG_IN), paths=TWO_PATHS, stops_s=(12.0,), span_s=12.0))

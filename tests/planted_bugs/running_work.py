@@ -11,7 +11,7 @@ from polity_cli.run.work_lock import WorkLock, free
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.custody import Custody
-from polity_cli.units.supervisor.inheritance import Holding
+from polity_cli.units.supervisor.inheritance import InheritedRole
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import deadlines, obedience, working
@@ -63,9 +63,9 @@ def the_longer_lease_is_not_confirmed(patch):
 
 @bug(_finds("G1", _reload(120), _cut(5.0), _cut(80.0), lease_s=3, stops_s=(60.0,)))
 def the_new_program_takes_a_fresh_deadline(patch):
-    shipped = Holding.held
+    shipped = InheritedRole.held
     patch.setattr(
-        Holding, "held", lambda *given: shipped(*given)._replace(confirmed_s=inheritance.boottime_s())
+        InheritedRole, "held", lambda *given: shipped(*given)._replace(confirmed_s=inheritance.boottime_s())
     )
 
 

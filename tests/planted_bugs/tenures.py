@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.consensus import verdicts
-from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Proposer, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from tests.model.operations.small_cases import (
     GUARDED_TRANSFER,
@@ -125,7 +125,7 @@ def a_slot_counts_as_used_when_the_role_is_still_held(patch: Patch) -> None:
 
     def judge(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
-        has_recovered = c.order.purpose is Purpose.USE and c.phase is Phase.PREPARE
+        has_recovered = c.order.purpose is Purpose.USE and c.phase is OperationPhase.PREPARE
         return Verdict.USED if has_recovered and verdict is None else verdict
 
     patch.setattr(verdicts, "verdict", judge)

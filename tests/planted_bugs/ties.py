@@ -59,8 +59,8 @@ def each_node_has_a_work_lock_of_its_own(patch):
 @bug(_finds("G3", RECALL, Incident(19.0, "n1", Act.PAUSE), Incident(30.0, "n1", Kind.PAUSE, ("12",))))
 def the_role_is_not_checked_after_the_lock(patch):
     def until_the_first_start(facts):
-        look = facts.members.look
-        return facts if look and not look.is_stopped else _with_role_as_good_as_the_lock(facts)
+        snapshot = facts.members.snapshot
+        return facts if snapshot and not snapshot.is_stopped else _with_role_as_good_as_the_lock(facts)
 
     alter_facts(patch, Mode.AWAITING_LOCK, _with_role_as_good_as_the_lock)
     alter_facts(patch, Mode.RUNNING, until_the_first_start)

@@ -11,7 +11,7 @@ from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.client import reports
 from polity_cli.reports.board import Board
 from polity_cli.status.judge import judge
-from polity_cli.status.status import View
+from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import decode, encode
 from polity_cli.wire.report import MOST_WORK, NodeReport, Origin, Phase, WorkReport
@@ -64,7 +64,7 @@ def test_any_reports_are_judged_and_shown_as_text(answers):
     work = judge([service(held("db1")), job()], reports.cluster_time(found, found), reports=found)
     json.dumps(work.data(), allow_nan=False)
     assert work.services[0].holders == ["db1"], "no report decides who holds a role"
-    text = "".join(screen(View({"electorate": None}, b"", work), shows_all=True))
+    text = "".join(screen(StatusView({"electorate": None}, b"", work), shows_all=True))
     assert not set(text) & set("\x1b\n\0")
 
 

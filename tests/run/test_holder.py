@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.run.holder import TOO_OLD, Holder, Order
+from polity_cli.run.holder import TOO_OLD, Holder, HolderOrder
 from polity_cli.run.job import Bounds, HealthCheck, Job
 
 JOB = Job("web", (), Bounds.of_lease(10), health=HealthCheck("check", retries=1))
@@ -21,7 +21,11 @@ def started(stop_s=None, **job):
 def test_without_answers_the_work_is_stopped_and_then_killed():
     holder = started()
     assert [holder.renews(5.9), holder.renews(6.0)] == [True, False], "even if nothing drives it"
-    assert [holder.step(at_s) for at_s in (5.9, 6.0, 7.0)] == [Order.GO_ON, Order.STOP, Order.KILL]
+    assert [holder.step(at_s) for at_s in (5.9, 6.0, 7.0)] == [
+        HolderOrder.GO_ON,
+        HolderOrder.STOP,
+        HolderOrder.KILL,
+    ]
 
 
 def test_a_confirmation_after_the_deadline_revives_nothing():
@@ -32,20 +36,20 @@ def test_a_confirmation_after_the_deadline_revives_nothing():
 
 def test_work_must_not_start_after_the_deadline():
     holder = Holder(JOB, "n1", 7, 0.0)
-    assert (holder.step(6.0), holder.lost) == (Order.STOP, TOO_OLD)
+    assert (holder.step(6.0), holder.lost) == (HolderOrder.STOP, TOO_OLD)
 
 
 def test_a_long_stop_lasts_only_while_a_quorum_confirms():
     holder = started(stop_s=9.0)
     holder.on_checks(["sick"], 1.0)
-    assert (holder.step(1.0), holder.renews(1.0), holder.kill_at_s) == (Order.STOP, True, 7.0)
+    assert (holder.step(1.0), holder.renews(1.0), holder.kill_at_s) == (HolderOrder.STOP, True, 7.0)
     holder.on_answer(5.0, OWN, 5.0)
     assert (holder.unhealthy, holder.kill_at_s) == ("sick", 10.0)
 
 
 def test_checks_that_fail_during_a_stop_do_not_count():
     holder = started(max_runtime_s=2.0)
-    assert (holder.wake_s, holder.step(2.0)) == (2.0, Order.STOP)
+    assert (holder.wake_s, holder.step(2.0)) == (2.0, HolderOrder.STOP)
     holder.on_checks(["sick"], 2.1)
     holder.on_checks(None, 2.1)
     assert holder.unhealthy == ""
@@ -58,7 +62,7 @@ def test_the_work_never_outlasts_its_last_confirmed_lease_and_never_resumes(even
         now_s += pause_s
         holder.on_answer(now_s - took_s, answer, now_s)
         confirmed_s = max(confirmed_s, now_s - took_s) if answer is OWN else confirmed_s
-        orders.append(list(Order).index(holder.step(now_s)))
+        orders.append(list(HolderOrder).index(holder.step(now_s)))
         assert holder.kill_at_s <= confirmed_s + 6 + 1
         assert answer is not LATER or not holder.renews(now_s)
     assert orders == sorted(orders)

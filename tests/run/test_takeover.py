@@ -33,7 +33,7 @@ from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import RunLock, lock_number
 from polity_cli.run.use import record_use
-from polity_cli.status.survey import Survey
+from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import roll
@@ -170,7 +170,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
         if looks_while_joint:
             seen.add(look())
     alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
-    assert {*seen, look()} == {takeover.HolderState.UNKNOWN}
+    assert {*seen, look()} == {takeover.LeaseVerdict.UNKNOWN}
 
 
 @pytest.mark.parametrize(("lease_s", "patience_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
@@ -348,7 +348,7 @@ def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path
 
     def look():
         for session in map(cluster.session, ("n3", "n4")):
-            (facts,) = Survey(is_once=True).update(session, session.holders(), may_ask=True)
+            (facts,) = StatusSurvey(is_once=True).update(session, session.holders(), may_ask=True)
             seen.append((facts.waiting, facts.unfit))
 
     cluster.at(15.0, look)

@@ -18,7 +18,7 @@ from polity_cli.jobs.inventory import report_of
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.setup import not_carried
 from polity_cli.system import systemd
-from polity_cli.system.unit_files import Changes, apply
+from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units import tie
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
@@ -32,7 +32,7 @@ class PaperNode:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.planned = Changes({}, [])
+        self.planned = FileChanges({}, [])
         self.properties: dict[str, dict[str, str]] = {}
 
     def polity(self, *words: str) -> tuple[int, bytes, str]:

@@ -11,7 +11,7 @@ from polity_cli.setup import clone, services
 from polity_cli.setup import machine as machines
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.machine import Paths, inspect_machine
-from polity_cli.setup.node import Request, decide_node
+from polity_cli.setup.node import SetupRequest, decide_node
 from tests.voter.marks import hardware as hardware
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
@@ -34,7 +34,7 @@ def join(tmp_path, monkeypatch, hardware):
     def run(at="127.0.0.4", *, new_node=False, name=None):
         monkeypatch.setattr(doctor, "is_local", lambda host: host == at)
         machine = clone.as_new_node(inspect_machine(paths), name, is_asked=new_node)
-        node = decide_node(machine, Request(name, at), None)
+        node = decide_node(machine, SetupRequest(name, at), None)
         changes = plan_changes(machine, node, [KEY], seeds=["127.0.0.1:7946"])
         if machine.original:
             clone.move_inherited_files(machine, machine.original)

@@ -13,7 +13,7 @@ from polity_cli.setup.admission import current_keys
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import parse_keys
 from polity_cli.setup.machine import Paths, inspect_machine
-from polity_cli.setup.node import Request, decide_node
+from polity_cli.setup.node import SetupRequest, decide_node
 from polity_cli.setup.services import write_files
 from polity_cli.system.interfaces import OwnAddress
 from polity_cli.system.systemd import Unit
@@ -33,7 +33,7 @@ def set_up(tmp_path, monkeypatch):
     def run(seeds=(), **options):
         machine = inspect_machine(paths)
         address = None if machine.config.text("bind") else "127.0.0.9"
-        node = decide_node(machine, Request(**{"address": address, **options}), None)
+        node = decide_node(machine, SetupRequest(**{"address": address, **options}), None)
         keys = current_keys(machine) or ([] if machine.is_foreign else [KEY])
         changes = plan_changes(machine, node, keys, expect=3, seeds=seeds)
         write_files(machine, changes)

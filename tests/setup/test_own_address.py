@@ -10,7 +10,7 @@ from polity_cli.doctor import address as doctor
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import SerfConfig
 from polity_cli.setup import own_address
-from polity_cli.setup.addresses import Address
+from polity_cli.setup.addresses import GossipAddress
 from polity_cli.system.interfaces import OwnAddress
 from tests.hosts.machine import obstacle
 from tests.netns.namespace import ENV
@@ -125,11 +125,17 @@ def test_the_option_takes_an_address_an_interface_or_a_subnet(machine, text, add
 
 def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(machine):
     machine(ALL)
-    assert own_address.by_option("10.0.0.0/16", Address(ALIAS.host), Address("10.0.0.2")).host == ALIAS.host
-    assert own_address.by_option("10.0.0.0/16", None, Address("10.0.2.1")).host == NAT.host
-    assert own_address.by_option("card0", Address(TEMPORARY.host), None).host == STABLE.host
-    assert own_address.by_option("card0", Address("10.9.9.9"), Address("fd00::2")).host == STABLE.host
-    assert own_address.by_option("10.0.0.0/24", Address(FLOATING.host), None).host == CARD.host
+    assert (
+        own_address.by_option("10.0.0.0/16", GossipAddress(ALIAS.host), GossipAddress("10.0.0.2")).host
+        == ALIAS.host
+    )
+    assert own_address.by_option("10.0.0.0/16", None, GossipAddress("10.0.2.1")).host == NAT.host
+    assert own_address.by_option("card0", GossipAddress(TEMPORARY.host), None).host == STABLE.host
+    assert (
+        own_address.by_option("card0", GossipAddress("10.9.9.9"), GossipAddress("fd00::2")).host
+        == STABLE.host
+    )
+    assert own_address.by_option("10.0.0.0/24", GossipAddress(FLOATING.host), None).host == CARD.host
 
 
 @pytest.mark.parametrize(
@@ -157,21 +163,25 @@ def findings(address, *, file="polity-node.json", is_alone=False, **settings):
 
 def test_doctor_gives_the_command_for_an_address_that_is_gone(machine):
     machine([CARD, FLOATING, STABLE])
-    ((level, advice),) = findings(Address("10.0.0.9", 7000), retry_join=["10.0.0.9:7000", "10.0.0.2:7946"])
+    ((level, advice),) = findings(
+        GossipAddress("10.0.0.9", 7000), retry_join=["10.0.0.9:7000", "10.0.0.2:7946"]
+    )
     assert level == "FAIL"
     assert advice.endswith("`polity join 10.0.0.2 --address 10.0.0.1:7000`")
-    assert "correct `bind` in /etc/serf/mine.json" in findings(Address("10.0.0.9"), file="mine.json")[0][1]
+    assert (
+        "correct `bind` in /etc/serf/mine.json" in findings(GossipAddress("10.0.0.9"), file="mine.json")[0][1]
+    )
 
 
 def test_doctor_suggests_no_address_of_another_network(machine):
     machine([NAT])
-    assert findings(Address("10.0.0.9"))[0][1].endswith("--address ADDRESS`")
+    assert findings(GossipAddress("10.0.0.9"))[0][1].endswith("--address ADDRESS`")
     machine([NAT, FLOATING._replace(interface="card0")])  # as in clouds, whose addresses have no subnet
-    assert findings(Address("10.0.0.9"))[0][1].endswith("--address 10.0.0.100`")
+    assert findings(GossipAddress("10.0.0.9"))[0][1].endswith("--address 10.0.0.100`")
 
 
 def test_doctor_warns_of_a_temporary_address_and_of_a_card_where_nobody_joins(machine):
     machine([NAT, CARD, TEMPORARY, STABLE])
-    assert findings(Address(NAT.host)) == []
-    assert findings(Address(TEMPORARY.host)) == [("warn", "run `polity init --address fd00::1`")]
-    assert "`polity init --address 10.0.0.1`" in findings(Address(NAT.host), is_alone=True)[0][1]
+    assert findings(GossipAddress(NAT.host)) == []
+    assert findings(GossipAddress(TEMPORARY.host)) == [("warn", "run `polity init --address fd00::1`")]
+    assert "`polity init --address 10.0.0.1`" in findings(GossipAddress(NAT.host), is_alone=True)[0][1]

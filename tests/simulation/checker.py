@@ -15,7 +15,7 @@ from polity_cli.consensus import reconfiguration_state, tally
 from polity_cli.consensus.describe import describe as describe_message
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
-from polity_cli.consensus.operation import Outcome, Phase, Proposer, Purpose
+from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, Purpose
 from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationPhase
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
@@ -225,10 +225,10 @@ def _role_of(caller: Caller, attempt: bytes) -> str | None:
 
 
 def _has_yielded(
-    before: Phase | ReconfigurationPhase,
-    after: Phase | ReconfigurationPhase,
+    before: OperationPhase | ReconfigurationPhase,
+    after: OperationPhase | ReconfigurationPhase,
 ) -> bool:
-    return after is not before and after in (Phase.YIELD, ReconfigurationPhase.YIELD)
+    return after is not before and after in (OperationPhase.YIELD, ReconfigurationPhase.YIELD)
 
 
 def _in_words(query: bytes, answer: bytes) -> str:

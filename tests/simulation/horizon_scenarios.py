@@ -69,7 +69,7 @@ def an_election_in_doubt_is_above_the_horizon(script: Script) -> None:
     change = script.change(0, floor=50, raises=True)
     script.talk(change, range(6), until=lambda: is_about_to_end(change))
     election = script.begin(Purpose.ELECT, 0, floor=60)
-    script.talk(election, (0, 1, 3, 4), until=lambda: election.state.phase is operation.Phase.ACCEPT)
+    script.talk(election, (0, 1, 3, 4), until=lambda: election.state.phase is operation.OperationPhase.ACCEPT)
     script.reach(election, 0, 3, back=False)
     election.stop()
     script.talk(change, range(6))
@@ -90,7 +90,7 @@ def a_list_meets_a_horizon_that_is_not_entered_yet(script: Script) -> None:
         script.talk(recall, (1, 2, 4))
         script.announce(recall, 2)
         op = script.begin(Purpose.FORGET, 1, role=role)
-        script.talk(op, (1, 2, 4), until=lambda op=op: op.state.phase is operation.Phase.ACCEPT)
+        script.talk(op, (1, 2, 4), until=lambda op=op: op.state.phase is operation.OperationPhase.ACCEPT)
         script.reach(op, 1, back=False)
         op.stop()
     change = script.change(0, floor=50, raises=True)
@@ -149,7 +149,7 @@ def only_new_voters_know_that_a_forgotten_role_came_back(script: Script) -> None
 
     def elect() -> None:
         election = script.elect(3)
-        script.talk(election, range(6), until=lambda: election.state.phase is operation.Phase.ACCEPT)
+        script.talk(election, range(6), until=lambda: election.state.phase is operation.OperationPhase.ACCEPT)
         script.reach(election, 3, 4, back=False)
         election.stop()
 

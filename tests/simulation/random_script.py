@@ -13,7 +13,7 @@ import sys
 from random import Random
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.operation import Phase, Purpose
+from polity_cli.consensus.operation import OperationPhase, Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Change
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
@@ -27,7 +27,12 @@ from tests.simulator.operations import SimChange
 _STEPS = 40
 """After so many phases a change that cannot end is given up."""
 _PURPOSES = (*[Purpose.ELECT] * 4, Purpose.RECALL, Purpose.FORGET, Purpose.QUERY)
-_STOPS = ((), *[(Phase.YIELD,)] * 3, *[(Phase.YIELD, Phase.ACCEPT)] * 3, (Phase.STAND, Phase.PREPARE))
+_STOPS = (
+    (),
+    *[(OperationPhase.YIELD,)] * 3,
+    *[(OperationPhase.YIELD, OperationPhase.ACCEPT)] * 3,
+    (OperationPhase.STAND, OperationPhase.PREPARE),
+)
 """The phases in which operations stop. Most have only one ballot, since a second one would be a high one."""
 
 
@@ -156,7 +161,7 @@ class RandomScript(Script):
             earlier_version.upgrade(self.checker, f"n{self._old}")
         self._old = None
 
-    def _run(self, op, stop: tuple[Phase, ...]) -> None:
+    def _run(self, op, stop: tuple[OperationPhase, ...]) -> None:
         for _ in range(6):
             if op.is_active and op.state.phase not in stop:
                 self._step(op)

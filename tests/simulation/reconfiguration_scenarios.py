@@ -17,7 +17,7 @@ from tests.simulation.scripted import Script, scenario
 def a_promise_is_all_that_is_left_of_a_recall(script: Script) -> None:
     """n0 is cut off during the change, and accepts a recall there that was prepared before it."""
     recall = script.begin(Purpose.RECALL, 0, floor=4, hint=False)
-    script.talk(recall, (0, 1), until=lambda: recall.state.phase is operation.Phase.ACCEPT)
+    script.talk(recall, (0, 1), until=lambda: recall.state.phase is operation.OperationPhase.ACCEPT)
     change = script.change(1)
     script.talk(change, (1, 2, 3, 4), until=lambda: change.state.electorate.is_joint)
     script.reach(recall, 0, back=False)
@@ -72,12 +72,12 @@ def new_voters_alone_accept_in_a_joint_epoch(script: Script) -> None:
         until=lambda: change.state.electorate.is_joint and change.state.phase is Phase.PREPARE,
     )
     first = script.begin(Purpose.ELECT, 0, floor=2, hint=False)
-    script.talk(first, (0, 2), until=lambda: first.state.phase is operation.Phase.ACCEPT)
+    script.talk(first, (0, 2), until=lambda: first.state.phase is operation.OperationPhase.ACCEPT)
     second = script.begin(Purpose.ELECT, 2, floor=3, hint=False)
-    script.talk(second, (0, 1), until=lambda: second.state.phase is operation.Phase.PREPARE)
+    script.talk(second, (0, 1), until=lambda: second.state.phase is operation.OperationPhase.PREPARE)
     script.reach(second, 0, back=False)
     script.reach(first, 1, 2, back=False)
-    script.talk(second, (0, 2), until=lambda: second.state.phase is operation.Phase.ACCEPT)
+    script.talk(second, (0, 2), until=lambda: second.state.phase is operation.OperationPhase.ACCEPT)
     script.reach(second, 0, back=False)
     script.talk(change, (0, 1, 2))
     script.talk(first, (1, 2))
@@ -95,7 +95,9 @@ def those_that_list_nothing_are_a_fast_quorum_later(script: Script) -> None:
     script.talk(change, everybody, until=lambda: change.state.phase is Phase.LIST)
     script.talk(change, (0, 1, 2, 3), until=lambda: change.state.phase is Phase.PREPARE)
     second = script.begin(Purpose.ELECT, 3, floor=3, hint=False)
-    script.talk(second, (0, 1, 2, 3, 4, 5), until=lambda: second.state.phase is operation.Phase.ACCEPT)
+    script.talk(
+        second, (0, 1, 2, 3, 4, 5), until=lambda: second.state.phase is operation.OperationPhase.ACCEPT
+    )
     script.reach(second, 3, back=False)
     script.talk(change, everybody)
     script.talk(first, (4, 5, 6))
@@ -123,7 +125,7 @@ def an_election_goes_on_while_the_electorate_changes(script: Script, steps: int)
     """
     everybody = range(6)
     old = script.begin(Purpose.ELECT, 0, hint=False, floor=4)
-    script.talk(old, (0, 1), until=lambda: old.state.phase is operation.Phase.ACCEPT)
+    script.talk(old, (0, 1), until=lambda: old.state.phase is operation.OperationPhase.ACCEPT)
     change = script.change(2)
     remaining = count(steps, -1)
     script.talk(change, everybody, until=lambda: next(remaining) <= 0)

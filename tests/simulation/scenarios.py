@@ -7,7 +7,7 @@ rule that closes the hole taken out (`tests/planted_bugs/`), the judge refuses t
 from __future__ import annotations
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.operation import Phase, Verdict
+from polity_cli.consensus.operation import OperationPhase, Verdict
 from tests.simulation.scripted import Scenario, Script, scenario
 
 
@@ -303,7 +303,7 @@ def a_read_reports_nothing_while_a_higher_term_is_pending(script: Script) -> Non
     script.reach(e, 0)
     script.wake_until_it_yields(e)
     script.wake(e)
-    assert e.state.phase is Phase.READ
+    assert e.state.phase is OperationPhase.READ
     script.reach(e, 1, 2)
     script.reach(e, 1, 2, nth=stand, back=False)
     script.finish(e, 1, 2)

@@ -23,7 +23,7 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Order, Pace, Phase, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Pace, Purpose, Verdict
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN
 from polity_cli.voter import handler
 from polity_cli.wire import codec
@@ -213,7 +213,7 @@ class Script:
             op.wake()
 
     def wake_until_it_yields(self, op: SimOperation) -> None:
-        while op.is_active and op.state.phase is not Phase.YIELD:
+        while op.is_active and op.state.phase is not OperationPhase.YIELD:
             self.wake(op)
 
     def give_up(self, op: SimProcess) -> None:
@@ -250,7 +250,7 @@ class Script:
     def finish(self, op: SimOperation, *voters: int) -> SimOperation:
         """Let an operation go on until it ends; only its newest message arrives, at these voters."""
         for _ in range(TURNS):
-            if op.state.phase is Phase.YIELD:
+            if op.state.phase is OperationPhase.YIELD:
                 self.wake(op)
             known = len(op.sent)
             for voter in voters:

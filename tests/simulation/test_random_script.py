@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.operation import Phase, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Purpose, Verdict
 from tests.simulation.random_script import run_script
 from tests.simulation.scripted import Script
 from tests.simulator.electorates import entered_record
@@ -40,7 +40,7 @@ def test_the_judge_accepts_a_term_above_the_horizon_that_only_its_recall_has_cho
     script.reach(change, 0, back=False)
     assert entered_record(script.net.ledger("n0")).is_joint
     election = script.elect(1, floor=60)
-    script.talk(election, (0, 1, 3), lambda: election.state.phase is Phase.ACCEPT)
+    script.talk(election, (0, 1, 3), lambda: election.state.phase is OperationPhase.ACCEPT)
     script.reach(election, 1, back=False)
     recall = script.begin(Purpose.RECALL, 1, floor=70)
     script.talk(recall, (1, 2, 3))

@@ -13,7 +13,7 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import RunningLease
-from polity_cli.consensus.operation import Phase, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
 from polity_cli.consensus.tenure import ELECTORATE, is_joint_epoch
@@ -167,7 +167,7 @@ def _vote_unseen(script, stand, lists, joint):
     script.talk(change, everybody, until=lambda: change.state.phase is not ChangePhase.ENTER)
     script.talk(change, everybody, until=lambda: change.state.phase is ChangePhase.PREPARE)
     second = script.begin(Purpose.ELECT, lists[-1], floor=9, hint=False)
-    script.talk(second, joint, until=lambda: second.state.phase is Phase.ACCEPT)
+    script.talk(second, joint, until=lambda: second.state.phase is OperationPhase.ACCEPT)
     script.reach(second, lists[-1], back=False)
     script.talk(change, everybody)
     script.talk(first, stand)

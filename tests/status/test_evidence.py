@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.client.reports import cluster_time
 from polity_cli.run.slots.runs import Fate, SlotRun
-from polity_cli.status.judge import Voters
+from polity_cli.status.judge import VoterHealth
 from tests.status.evidence import ADDED, DAY, TIE, UP, judged, kinds, node
 from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, ended, held, job, service
 
@@ -121,7 +121,7 @@ def test_a_node_without_a_report_may_have_the_job_too():
 
 
 def test_voters_that_cannot_write_are_no_quorum():
-    work = judged([service(held("db1"))], voters=Voters(3, -1, "", ("db2", "db3")))
+    work = judged([service(held("db1"))], voters=VoterHealth(3, -1, "", ("db2", "db3")))
     assert (work.level, kinds(work)) == ("error", ["no_writes"])
 
 

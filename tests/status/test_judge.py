@@ -7,7 +7,7 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import Voters, judge
+from polity_cli.status.judge import VoterHealth, judge
 from polity_cli.status.work import Level, RoleFacts
 from tests.status.facts import (
     NIGHTLY,
@@ -122,7 +122,7 @@ def test_warnings(warnings, facts):
 
 @pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])
 def test_a_quorum_with_nothing_to_spare_is_a_warning(voters, spare):
-    assert kinds(judge([], NOW, Voters(voters, spare, "")), Level.WARNING) == ["no_spare"] * (not spare)
+    assert kinds(judge([], NOW, VoterHealth(voters, spare, "")), Level.WARNING) == ["no_spare"] * (not spare)
 
 
 def test_a_service_works_while_one_of_its_seats_does():

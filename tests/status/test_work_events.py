@@ -6,7 +6,7 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import PAUSED, Tenure, leased_claim
 from polity_cli.run import reasons
 from polity_cli.run.work import Ended
-from polity_cli.status.blocks import Block, blocks_in
+from polity_cli.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.status.work_events import lost_quorums
 from polity_cli.wire.report import NodeReport, WorkReport
 
@@ -29,15 +29,19 @@ RECALLED = log((10, "n1"), (100, None), (500, "n2"))
 MOVED = log((10, "n1"), (100, "n2"))
 CASES = {
     "a quick hand-over": (MOVED, log((10, "n1"), (109, None), (109, "n2")), []),
-    "a standby has waited": (MOVED, log((10, "n1"), (110, None), (110, "n2")), [Block("n1", 100, 110)]),
-    "a standby waits": (MOVED, log((10, "n1")), [Block("n1", 100, None)]),
-    "a quick unblock": (MOVED, log((10, "n1"), (103, None, UNBLOCKED)), [Block("n1", 100, 103)]),
-    "a pin in between": (MOVED, log((10, "n1"), (150, "n1"), (200, None)), [Block("n1", 100, 200)]),
-    "the only node cannot stop": (STOPPED, log((10, "n1"), (200, None)), [Block("n1", 100, 200)]),
+    "a standby has waited": (
+        MOVED,
+        log((10, "n1"), (110, None), (110, "n2")),
+        [BlockedPeriod("n1", 100, 110)],
+    ),
+    "a standby waits": (MOVED, log((10, "n1")), [BlockedPeriod("n1", 100, None)]),
+    "a quick unblock": (MOVED, log((10, "n1"), (103, None, UNBLOCKED)), [BlockedPeriod("n1", 100, 103)]),
+    "a pin in between": (MOVED, log((10, "n1"), (150, "n1"), (200, None)), [BlockedPeriod("n1", 100, 200)]),
+    "the only node cannot stop": (STOPPED, log((10, "n1"), (200, None)), [BlockedPeriod("n1", 100, 200)]),
     "the only node starts again": (
         log((10, "n1"), (100, None, reasons.unhealthy("it has ended")), (200, "n1")),
         log((10, "n1"), (200, None), (200, "n1")),
-        [Block("n1", 100, 200)],
+        [BlockedPeriod("n1", 100, 200)],
     ),
     "a short term long after another": (
         log((10, "n1"), (100, None, reasons.BY_PERSON), (500, "n1"), (502, None, reasons.BY_PERSON)),
@@ -49,7 +53,7 @@ CASES = {
     "a dead node's lock cannot lapse": (
         RECALLED,
         log((10, "n1"), (501, None), is_leased=False),
-        [Block("n1", 100, 501)],
+        [BlockedPeriod("n1", 100, 501)],
     ),
     "the holder works": (log((10, "n1")), log((10, "n1")), []),
     "the role's log begins later": (log((100, "n2")), log((10, "n1"), (200, None)), []),

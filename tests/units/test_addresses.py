@@ -146,8 +146,8 @@ def an_address_in_use():
     def conflict(text, holder=None):
         return address_conflicts._find_conflict(socket.if_nametoindex("eth0"), [Address(text)], holder)
 
-    assert "in use" in str(conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.5/24"])))
-    assert not conflict("10.0.0.50", address_conflicts._Holder(None, ["10.0.0.50/24"]))
+    assert "in use" in str(conflict("10.0.0.50", address_conflicts._OtherHolder(None, ["10.0.0.5/24"])))
+    assert not conflict("10.0.0.50", address_conflicts._OtherHolder(None, ["10.0.0.50/24"]))
     assert not conflict("10.0.0.51")
     assert "in use" in str(conflict("fd00::50"))
 

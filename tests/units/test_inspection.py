@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import pytest
 
-from polity_cli.system.unit_files import Changes
+from polity_cli.system.unit_files import FileChanges
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout, repair, unit_texts
 from polity_cli.units.members import disks
@@ -69,7 +69,7 @@ def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch
     command = ["polity", "service", "supervise", "--lease=10", "--", "web.service"]
     (tmp_path / "edited").write_text("[Unit]")
     (tmp_path / "foreign").write_text(other.condition)
-    planned = Changes({"missing": "new", "edited": "new", "foreign": "new"}, ["surplus"])
+    planned = FileChanges({"missing": "new", "edited": "new", "foreign": "new"}, ["surplus"])
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Tie, "all", lambda: [TIE, other])
     monkeypatch.setattr(Tie, "command", lambda _: list(command))

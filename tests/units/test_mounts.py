@@ -6,12 +6,12 @@ from unittest.mock import patch
 import pytest
 
 from polity_cli.units.members import mount_table
-from polity_cli.units.members.mount_table import Entry, Namespace
+from polity_cli.units.members.mount_table import MountEntry, Namespace
 from polity_cli.units.members.mounts import Mount
 
 
 def entry(kind, source, point="/data"):
-    return Entry("0:50", "/", point, kind, source)
+    return MountEntry("0:50", "/", point, kind, source)
 
 
 @pytest.mark.parametrize(

@@ -16,5 +16,5 @@ def test_add_does_not_wait_for_a_node_that_a_person_has_stopped(monkeypatch):
     monkeypatch.setattr(outcome, "look_at", Mock(side_effect=[stopped]))
     definition = Definition("web", ("web.service",))
     result = outcome.await_outcome(Tie.of("web"), definition, "db1", Deadline(600), Stop())
-    assert result.outcome is outcome.Outcome.WAITING
+    assert result.outcome is outcome.AddOutcome.WAITING
     assert "`systemctl start web.service`" in result.text

@@ -7,8 +7,8 @@ import pytest
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import starts
 from polity_cli.units.members.duty import Duty, MemberFacts, Start, StopFacts
-from polity_cli.units.members.look import Look
 from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.snapshot import UnitSnapshot
 
 
 def unit(name, active="inactive", tried_s=0, **more):
@@ -21,24 +21,24 @@ def unit(name, active="inactive", tried_s=0, **more):
 def look_at(named, followers=()):
     definition = Definition("db", tuple(state["Id"] for state in named))
     states = {state["Id"]: state for state in [*named, *followers]}
-    return Look(definition, states, dict.fromkeys(states, Sight()), {}, {}, ())
+    return UnitSnapshot(definition, states, dict.fromkeys(states, Sight()), {}, {}, ())
 
 
-def step_after(progress, look, now_s):
-    facts = MemberFacts(Duty.RUN, now_s, look, None, StopFacts(), True, False, True, "", {}, {})
-    return starts.next_step(progress, look, facts)
+def step_after(progress, snapshot, now_s):
+    facts = MemberFacts(Duty.RUN, now_s, snapshot, None, StopFacts(), True, False, True, "", {}, {})
+    return starts.next_step(progress, snapshot, facts)
 
 
 @pytest.mark.parametrize(("socket", "started"), [("active", ()), ("inactive", (Start("srv.mount"),))])
 def test_a_client_mounts_nothing_under_a_pin(socket, started):
     service = unit("db.service", tried_s=20, ConditionResult="no", TriggeredBy="db.socket")
-    look = look_at([unit("srv.mount"), service], [unit("db.socket", socket)])
-    progress = starts.Progress.all_due(look.definition.units, 10)
-    assert starts.next_pinned_step(progress, look, 21).wish.starts == started
+    snapshot = look_at([unit("srv.mount"), service], [unit("db.socket", socket)])
+    progress = starts.StartProgress.all_due(snapshot.definition.units, 10)
+    assert starts.next_pinned_step(progress, snapshot, 21).wish.starts == started
 
 
 def test_a_start_between_the_look_and_the_decision_is_no_failure():
-    asked = step_after(starts.Progress.all_due(["db.service"], 10), look_at([unit("db.service")]), 12)
+    asked = step_after(starts.StartProgress.all_due(["db.service"], 10), look_at([unit("db.service")]), 12)
     assert asked.wish.starts == (Start("db.service"),)
     assert step_after(asked.progress, look_at([unit("db.service", "active", 11)]), 13).end is None
 
@@ -46,5 +46,5 @@ def test_a_start_between_the_look_and_the_decision_is_no_failure():
 @pytest.mark.parametrize(("own_restarts", "started_s"), [("0", 50), ("1", 10)])
 def test_a_follower_that_recycles_itself_gives_no_start_period(own_restarts, started_s):
     leader = unit("db.service", "active", 10, Wants="worker.service")
-    look = look_at([leader], [unit("worker.service", "active", 50, NRestarts=own_restarts)])
-    assert look.latest_s("ActiveEnter") == started_s
+    snapshot = look_at([leader], [unit("worker.service", "active", 50, NRestarts=own_restarts)])
+    assert snapshot.latest_s("ActiveEnter") == started_s

@@ -90,7 +90,7 @@ def test_other_devices_are_refused_with_the_fences_that_remain(name):
 @pytest.mark.usefixtures("block_devices")
 def test_a_disk_with_the_system_or_another_role_is_refused(monkeypatch):
     monkeypatch.setattr(
-        mount_table, "own_entries", lambda: [mount_table.Entry("8:1", "/", "/", "", "/dev/sda1")]
+        mount_table, "own_entries", lambda: [mount_table.MountEntry("8:1", "/", "/", "", "/dev/sda1")]
     )
     with pytest.raises(BadInput, match="/ is on /dev/sda too"):
         SharedDisks(DB).admit("a")

@@ -39,7 +39,7 @@ def chosen():
 
 
 def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(machine, monkeypatch):
-    monkeypatch.setattr(watchdog, "_ask", lambda: watchdog._Answer(True, 3, ""))
+    monkeypatch.setattr(watchdog, "_ask", lambda: watchdog._OwnerAnswer(True, 3, ""))
     machine("class/watchdog/watchdog0", identity="iTCO_wdt", nowayout=0)
     assert chosen() == "iTCO_wdt", "an existing tie keeps running"
     assert "softdog" in next(watchdog.flaws()).hint

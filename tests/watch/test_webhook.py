@@ -235,10 +235,10 @@ def test_the_number_of_hanging_requests_is_limited(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(webhook, "CONNECT_TIMEOUT_S", 0.01)
     started: list[int] = []
 
-    def hang(change: RoleChange) -> webhook._Answer:
+    def hang(change: RoleChange) -> webhook._WebhookAnswer:
         started.append(1)
         released.wait(20)
-        return webhook._Answer(204, 0)
+        return webhook._WebhookAnswer(204, 0)
 
     monkeypatch.setattr(sink, "_post", hang)
     for _ in range(4):

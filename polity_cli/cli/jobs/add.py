@@ -11,7 +11,7 @@ from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.jobs import admission, install
 from polity_cli.jobs.crontab import crontab_line
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.effects import about_other_nodes, rescheduling
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.unit_files import JobUnits
@@ -23,7 +23,7 @@ from polity_cli.wire.report import WorkReport
 _SHOWN_TIMES = 3
 
 
-def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answer:
+def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
     on_calendar(job.schedule, datetime.now(UTC))  # it refuses lines that cron does not know either
     admission.check_command(job, _warn)
@@ -39,7 +39,7 @@ def carry_out(invocation: Invocation, job: Definition, *, dry_run: bool) -> Answ
 
 
 def _add(
-    invocation: Invocation, job: Definition, others: dict[str, WorkReport] | None, *, dry_run: bool
+    invocation: Invocation, job: JobDefinition, others: dict[str, WorkReport] | None, *, dry_run: bool
 ) -> Answer:
     now = datetime.now(UTC)
     units = JobUnits.of(job.role)
@@ -63,7 +63,7 @@ def _add(
     return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
 
 
-def _ask_cluster(invocation: Invocation, job: Definition, tied: set[str]) -> dict[str, WorkReport] | None:
+def _ask_cluster(invocation: Invocation, job: JobDefinition, tied: set[str]) -> dict[str, WorkReport] | None:
     """Return the job on the other nodes, if known. Machines are also set up before their cluster works."""
     others = None
     try:
@@ -76,12 +76,12 @@ def _ask_cluster(invocation: Invocation, job: Definition, tied: set[str]) -> dic
     return others
 
 
-def _next_times(job: Definition, now: datetime) -> list[str]:
+def _next_times(job: JobDefinition, now: datetime) -> list[str]:
     times = job.schedule.upcoming(now, _SHOWN_TIMES)
     return [f"{job.role} runs at {job.schedule}, next:", *(f"  {job.schedule.shown(time)}" for time in times)]
 
 
-def _facts(job: Definition, now: datetime) -> dict[str, object]:
+def _facts(job: JobDefinition, now: datetime) -> dict[str, object]:
     return {
         "role": job.role,
         "schedule": job.schedule.line,
@@ -95,7 +95,7 @@ def _facts(job: Definition, now: datetime) -> dict[str, object]:
     }
 
 
-def _for_cron(job: Definition, *, dry_run: bool) -> Answer:
+def _for_cron(job: JobDefinition, *, dry_run: bool) -> Answer:
     """Answer with a line for a crontab, on a machine without systemd."""
     line = crontab_line(job, own_program())
     error = Unfit(
@@ -112,11 +112,11 @@ def _warn(text: str) -> None:
     redirection.say(f"warning: {text}")
 
 
-def _stored(job: Definition) -> str:
+def _stored(job: JobDefinition) -> str:
     return f"  {shell_line(['polity', *job.add_words()])}"
 
 
-def _warn_if_redirected(invocation: Invocation, job: Definition, heading: str) -> None:
+def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str) -> None:
     """Show the stored line where the user sees it. JSON is redirected on purpose."""
     if invocation.options.as_json or not redirection.is_redirected():
         return

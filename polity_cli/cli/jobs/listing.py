@@ -4,7 +4,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.consensus.shell import shell_line
-from polity_cli.jobs.listing import ListedJob, Listing, list_jobs
+from polity_cli.jobs.listing import JobListing, ListedJob, list_jobs
 from polity_cli.system.clock import utc
 
 _HEADINGS = "JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND"
@@ -33,7 +33,7 @@ def _data(job: ListedJob, service: str | None) -> dict[str, object]:
     }
 
 
-def _text(listing: Listing) -> str:
+def _text(listing: JobListing) -> str:
     if not listing.jobs:
         return "no node reports a job; `polity job add` sets one up"
     lines = terminal.columns([_HEADINGS, *map(_row, listing.jobs)])

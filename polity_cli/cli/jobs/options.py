@@ -20,7 +20,7 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_line
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import Definition, shell_command
+from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
@@ -101,13 +101,13 @@ def _param_of_run(name: str) -> click.Parameter:
     return param
 
 
-def definition_of(given: Mapping[str, Any], location: Location) -> Definition:
+def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition:
     """Make a job of the parameters of a `JobCommand`. Raises BadInput."""
     role = composed(check_unreserved(given["role"]))
     folder = _folder_of(given["chdir"])
     for assignment in given["env"]:
         check_assignment(assignment)
-    return Definition(
+    return JobDefinition(
         role,
         _argv_of(given, folder),
         _schedule_of(given["at"], given["time_zone"]),
@@ -178,7 +178,7 @@ def _service_of(with_service: str | None, role: str) -> str:
     return service
 
 
-def run_of(definition: Definition, given: Mapping[str, Any]) -> Job:
+def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
     """Return the run for the job's latest slot. Raises BadInput."""
     schedule = definition.schedule
     now = datetime.now(UTC)

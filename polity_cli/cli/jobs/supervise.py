@@ -11,11 +11,11 @@ from polity_cli.errors import PolityError, SlotTaken
 from polity_cli.jobs import manual, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.command import CapturedCommand
-from polity_cli.jobs.definition import Definition
+from polity_cli.jobs.definition import JobDefinition
 from polity_cli.run.job import Job
 
 
-def carry_out(definition: Definition, job: Job, location: Location, *, is_manual: bool) -> int:
+def carry_out(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
     """Run the job with its output captured, and return the exit code."""
     if not is_manual and definition.is_newer_than(job.slot):
         return 0
@@ -38,7 +38,7 @@ def carry_out(definition: Definition, job: Job, location: Location, *, is_manual
         os.dup2(journal, 2)
 
 
-def _run(definition: Definition, job: Job, options: Options, capture: Capture, *, is_manual: bool) -> int:
+def _run(definition: JobDefinition, job: Job, options: Options, capture: Capture, *, is_manual: bool) -> int:
     report = manual.report_path(job.role) if is_manual else None
     terminal.log_to_terminal()
     with run_report.of_failure(report, job.role):

@@ -13,7 +13,7 @@ from polity_cli.consensus.electorate import Electorate, Roll
 from polity_cli.consensus.enrolment import Wish
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import nodes_that_left
-from polity_cli.membership.voters import Plan, VoterList
+from polity_cli.membership.voters import RollPlan, VoterList
 from polity_cli.serf.member_status import MemberStatus
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -162,7 +162,7 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
 
 
 def _data(
-    outcome: str, plan: Plan, electorate: Electorate, carried: tuple[str, ...], seconds: float
+    outcome: str, plan: RollPlan, electorate: Electorate, carried: tuple[str, ...], seconds: float
 ) -> dict[str, object]:
     def size(roll: Roll, answering: int) -> dict[str, int]:
         return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answering}
@@ -181,7 +181,7 @@ def _data(
     }
 
 
-def _describe_plan(plan: Plan) -> str:
+def _describe_plan(plan: RollPlan) -> str:
     lines = [
         f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
         f"then: {size_of(plan.target, plan.answer_after)}",
@@ -196,7 +196,7 @@ def _describe_plan(plan: Plan) -> str:
     return "\n".join(lines)
 
 
-def _describe_change(electorate: Electorate, plan: Plan, outcome: str, carried: tuple[str, ...]) -> str:
+def _describe_change(electorate: Electorate, plan: RollPlan, outcome: str, carried: tuple[str, ...]) -> str:
     names = ", ".join(e.node for e in electorate.voters)
     done = "nothing to do"
     if outcome == "changed":

@@ -12,7 +12,7 @@ from polity_cli.consensus.rescue import TERM_JUMP
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput
 from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.rescue import Memory, Remembered, Rescued
+from polity_cli.membership.rescue import LedgerContent, Remembered, Rescued
 
 _FLAG = "--i-know-that-decisions-may-be-lost"
 
@@ -80,7 +80,7 @@ def rescue(
         return invocation.report(_rescued(rescuing.carry_out(path, name, also=also, jump=jump)))
 
 
-def _data(memory: Memory) -> dict[str, object]:
+def _data(memory: LedgerContent) -> dict[str, object]:
     roll = memory.electorate.current
     return {
         "outcome": "shown",
@@ -99,7 +99,7 @@ def _data(memory: Memory) -> dict[str, object]:
     }
 
 
-def _show(memory: Memory) -> Answer:
+def _show(memory: LedgerContent) -> Answer:
     me = memory.me
     electorate = memory.electorate
     head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"

@@ -81,9 +81,9 @@ def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
         with Client(settings, uses_ledger=False) as client, client.session() as session:
             reloaded = Deadline(_RELOAD_S)
             while (
-                findings := [it for it in check_notify(settings, session) if it.level != OK]
+                findings := [finding for finding in check_notify(settings, session) if finding.level != OK]
             ) and reloaded.left_s():
                 sleep(_POLL_S)
-            return session.node, [f"{it.text}; {it.advice}" for it in findings]
+            return session.node, [f"{finding.text}; {finding.advice}" for finding in findings]
     except PolityError as error:
         return socket.gethostname(), [f"cannot check whether the agents send: {error}"]

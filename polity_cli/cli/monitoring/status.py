@@ -13,7 +13,7 @@ from polity_cli.cli.common.options import Command, Location, Options, json_optio
 from polity_cli.cli.common.terminal import printable, write_answer
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import WorkNotDone
-from polity_cli.status.status import Status, View
+from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Work
 
 _INTERVAL_S = 1.0
@@ -70,11 +70,11 @@ def _work_not_done(work: Work | None, *, strict: bool) -> WorkNotDone | None:
     return WorkNotDone(work.headline[0].lower() + work.headline[1:])
 
 
-def _data(view: View) -> dict[str, Any]:
+def _data(view: StatusView) -> dict[str, Any]:
     return {key: view.data[key] for key in ("node", "outcome", "asked", "work", "electorate", "nodes")}
 
 
-def _update(view: View, *, as_json: bool, shows_all: bool) -> str:
+def _update(view: StatusView, *, as_json: bool, shows_all: bool) -> str:
     if as_json:
         failure = {"error": str(view.error), "hint": view.error.hint} if view.error else {}
         return json.dumps({"command": "status", **_data(view), **failure})

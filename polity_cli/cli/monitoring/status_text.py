@@ -10,7 +10,7 @@ from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.judge_nodes import grouped
-from polity_cli.status.status import View
+from polity_cli.status.status import StatusView
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
 from polity_cli.wire.report import Phase
 
@@ -20,7 +20,7 @@ _WELL = (ServiceState.RUNNING, ServiceState.FINISHED, ServiceState.HELD, JobStat
 _Row = Sequence[str]
 
 
-def screen(view: View, *, shows_all: bool) -> list[str]:
+def screen(view: StatusView, *, shows_all: bool) -> list[str]:
     """Return the lines. Without a quorum, only the nodes and their pins are known."""
     most = None if shows_all else _MOST_ROWS
     parts = [_reported_pins(view)] if view.work is None else _parts_on_work(view.work, most)
@@ -49,7 +49,7 @@ def _parts_on_work(work: Work, most: int | None) -> list[list[str]]:
     return parts
 
 
-def _reported_pins(view: View) -> list[str]:
+def _reported_pins(view: StatusView) -> list[str]:
     """Name the pinned work of the nodes that answer, for a status without a quorum."""
     lines = []
     for node, report in view.reports.items():

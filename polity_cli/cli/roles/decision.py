@@ -13,7 +13,7 @@ from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 _CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
 
-class Decision(NamedTuple):
+class RoleOutcome(NamedTuple):
     """The outcome of an operation on a role. `error` explains any outcome other than yes."""
 
     role: str
@@ -49,7 +49,7 @@ def decide(
     operation: Callable[..., Outcome],
     *,
     is_exact_name: bool = False,
-) -> Decision:
+) -> RoleOutcome:
     """Call `operation(role, deadline=..., retry=...)`, an operation of the session, with retries for --wait.
 
     If `role` was never used but another role's name looks the same, the user probably meant that role, so the
@@ -74,6 +74,6 @@ def decide(
         is_unknown = isinstance(error, OutcomeUnknown)
         verdict = Verdict.UNKNOWN if is_unknown else Verdict.NO_QUORUM
         outcome = Outcome(verdict, None, None, frozenset(), frozenset(), 0, 0, 0, may_take_effect=is_unknown)
-        return Decision(role, outcome, error, invocation.seconds())
+        return RoleOutcome(role, outcome, error, invocation.seconds())
     refusal = error_of((purpose, role), outcome, session.electorate(), session.last_members)
-    return Decision(role, outcome, refusal, invocation.seconds())
+    return RoleOutcome(role, outcome, refusal, invocation.seconds())

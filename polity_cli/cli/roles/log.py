@@ -25,7 +25,7 @@ from polity_cli.run.reasons import (
 )
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.slot_user import SlotUser, split_note
-from polity_cli.status.role_log import Move, RoleLog, move_of, read_log
+from polity_cli.status.role_log import LoggedMove, RoleLog, move_of, read_log
 from polity_cli.status.work_events import WorkEvent, work_events
 from polity_cli.system.clock import utc
 
@@ -75,7 +75,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
         return invocation.report(_from_quorum(invocation, role, limit))
 
 
-class _Found(NamedTuple):
+class _FoundLog(NamedTuple):
     """`note` goes to stderr."""
 
     log: RoleLog
@@ -88,7 +88,7 @@ def _from_ledger(invocation: Invocation, role: str, limit: int) -> Answer:
     node, ledger = invocation.open_ledger()
     role_log = RoleLog(known_history(ledger, role, limit=limit))
     note = f"from the ledger of {node}, which may lack some terms"
-    return _answer(invocation, role, limit, _Found(role_log, note=note, is_cached=True))
+    return _answer(invocation, role, limit, _FoundLog(role_log, note=note, is_cached=True))
 
 
 def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
@@ -98,10 +98,10 @@ def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
     if role_log.entries and role_log.newest_term == role_log.term:
         note = note_on_block(session, role, role_log.entries[0].holder, invocation.deadline)
     events = work_events(session, role, role_log, limit, invocation.deadline)
-    return _answer(invocation, role, limit, _Found(role_log, events, note))
+    return _answer(invocation, role, limit, _FoundLog(role_log, events, note))
 
 
-def _answer(invocation: Invocation, role: str, limit: int, found: _Found) -> Answer:
+def _answer(invocation: Invocation, role: str, limit: int, found: _FoundLog) -> Answer:
     role_log = found.log
     data = {
         "role": role,
@@ -142,7 +142,7 @@ def _row(entry: HistoryEntry, earlier: HistoryEntry | None) -> dict[str, object]
         "reason": entry.reason,
         "slot": entry.slot or None,
         "transferred": entry.is_transfer,
-        "taken_over": move_of(entry, earlier) is Move.TAKE_OVER,
+        "taken_over": move_of(entry, earlier) is LoggedMove.TAKE_OVER,
     }
 
 

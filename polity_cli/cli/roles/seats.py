@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.results import holder_and_term
-from polity_cli.cli.roles.decision import Decision, decide
+from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.client.explain import error_of
 from polity_cli.client.seat_choice import Operation, SeatChoice
 from polity_cli.client.seats import Seat, Seating, all_held
@@ -27,18 +27,18 @@ class OnSeats:
     def changed(self) -> list[Seat]:
         return self._choice.changed
 
-    def elect(self) -> Decision:
+    def elect(self) -> RoleOutcome:
         """Win one seat, unless this node holds one."""
         decision = self._decide(Purpose.ELECT, self._choice.elect)
         if decision.outcome.verdict is not Verdict.LOST:
             return decision
         return decision._replace(error=all_held(self._session, self.seating))
 
-    def resign(self) -> Decision:
+    def resign(self) -> RoleOutcome:
         """Give back all seats of this node."""
         return self._decide(Purpose.RECALL, self._choice.resign)
 
-    def _decide(self, purpose: Purpose, operation: Operation) -> Decision:
+    def _decide(self, purpose: Purpose, operation: Operation) -> RoleOutcome:
         session = self._session
         decision = decide(self._invocation, purpose, self.seating.role, operation, is_exact_name=True)
         seat = self._choice.name

@@ -29,13 +29,13 @@ from polity_cli.errors import NoQuorum, NotFounded, SerfError
 from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
-from polity_cli.system.unit_files import Changes
+from polity_cli.system.unit_files import FileChanges
 from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
-from polity_cli.units.setup.outcome import Outcome, await_outcome
+from polity_cli.units.setup.outcome import AddOutcome, await_outcome
 from polity_cli.units.setup.pause_risk import advice_on_pauses
-from polity_cli.units.setup.plan import Plan, Way, plan_for
+from polity_cli.units.setup.plan import TiePlan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.tie import Line, Tie, unit_named
@@ -156,11 +156,11 @@ def _carry_out(
         terminal.say(f"wrote {path}")
     deadline = Deadline(invocation.options.timeout)
     outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
-    if outcome is Outcome.RUNNING and rivals.has_new_exclusive(definition, known):
+    if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
             rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
-    if plan.way is Way.ADOPT and outcome is Outcome.STANDING_BY:
+    if plan.way is Way.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
         terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
@@ -203,7 +203,7 @@ def _checked_session(
     return session
 
 
-def _effects(plan: Plan, tie: Tie, definition: Definition, will: str) -> list[str]:
+def _effects(plan: TiePlan, tie: Tie, definition: Definition, will: str) -> list[str]:
     """Say what the plan does to running work."""
     running = ", ".join(plan.running)
     if plan.way is Way.KEEP:
@@ -247,7 +247,7 @@ def lasting_location(location: Location) -> dict[str, str]:
     return values
 
 
-def preview(data: dict[str, Any], changes: Changes, then: list[str]) -> Answer:
+def preview(data: dict[str, Any], changes: FileChanges, then: list[str]) -> Answer:
     """Return the answer of --dry-run: the changes to files, and `then` the other effects."""
     lines = []
     for path, text in changes.written.items():

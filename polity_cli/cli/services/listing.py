@@ -27,7 +27,7 @@ from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 _HEAD = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
 
 
-class _Entry(NamedTuple):
+class _ListedService(NamedTuple):
     """A service on one node."""
 
     node: str
@@ -63,15 +63,15 @@ def list_services(options: Options) -> int:
         return invocation.report(Answer(data, "\n".join(lines)))
 
 
-def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_Entry]:
+def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedService]:
     entries = [
-        _Entry(node, work, why_unfit(report, work))
+        _ListedService(node, work, why_unfit(report, work))
         for node, report in reports.items()
         for work in report.work
         if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
     ]
     reported_here = {entry.work.role for entry in entries if entry.node == own_node}
-    entries += [_Entry(own_node, work, "") for work in _own_ties() if work.role not in reported_here]
+    entries += [_ListedService(own_node, work, "") for work in _own_ties() if work.role not in reported_here]
     return sorted(entries, key=lambda entry: (entry.work.role, entry.node))
 
 
@@ -87,7 +87,7 @@ def _own_ties() -> list[WorkReport]:
     ]
 
 
-def _remark(session: Session, entry: _Entry, deadline: Deadline) -> str:
+def _remark(session: Session, entry: _ListedService, deadline: Deadline) -> str:
     """Return what holds the work back although the node's report does not say so, or ""."""
     node, work, _ = entry
     if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
@@ -98,7 +98,7 @@ def _remark(session: Session, entry: _Entry, deadline: Deadline) -> str:
     return ""
 
 
-def _row(entry: _Entry, remark: str) -> tuple[str, ...]:
+def _row(entry: _ListedService, remark: str) -> tuple[str, ...]:
     node, work, why = entry
     state = _state(entry)
     if is_home(node, work.prefer):
@@ -111,7 +111,7 @@ def _row(entry: _Entry, remark: str) -> tuple[str, ...]:
     return work.role, node, lease, work.fence or "-", members, state
 
 
-def _state(entry: _Entry) -> str:
+def _state(entry: _ListedService) -> str:
     phase = entry.work.phase
     if entry.work.without_mount:
         return "without its mount, pinned" if entry.work.is_pinned else "without its mount"
@@ -126,7 +126,7 @@ def _state(entry: _Entry) -> str:
     return phase or "not known"
 
 
-def _data(entry: _Entry) -> dict[str, object]:
+def _data(entry: _ListedService) -> dict[str, object]:
     node, work, why = entry
     return {
         "role": work.role,

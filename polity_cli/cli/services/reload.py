@@ -8,7 +8,7 @@ from polity_cli.cli.common.options import Command, Options, json_option
 from polity_cli.errors import StillWorking
 from polity_cli.units.guards import inspection
 from polity_cli.units.setup import reloading
-from polity_cli.units.setup.reloading import Reloaded, Result
+from polity_cli.units.setup.reloading import Reloaded, ReloadResult
 
 
 @click.command(
@@ -46,9 +46,9 @@ def answer_of(done: list[Reloaded]) -> Answer:
     for tie, result, why in done:
         role = tie.definition().role
         rows.append({"role": role, "result": result, "why": why})
-        if result is Result.REPLACED:
+        if result is ReloadResult.REPLACED:
             lines.append(f"the supervisor of {role} runs the installed version")
-        elif result is Result.NOT_RUNNING:
+        elif result is ReloadResult.NOT_RUNNING:
             lines.append(f"the supervisor of {role} does not run")
         if why:
             problems.append(f"the supervisor of {role} was not replaced: {why}")
@@ -60,7 +60,7 @@ def answer_of(done: list[Reloaded]) -> Answer:
 
 
 def _hint_after(done: list[Reloaded]) -> str:
-    if any(reloaded.result is Result.TOO_OLD for reloaded in done):
+    if any(reloaded.result is ReloadResult.TOO_OLD for reloaded in done):
         return (
             "nothing was stopped. Once this node only stands by, as during its next drain, run "
             "`polity service reload` again"

@@ -110,7 +110,7 @@ def _serve_page(node: DevNode) -> str:
     return f"http://{listen}/"
 
 
-class Service:
+class BackgroundRun:
     """A `polity run` in the background."""
 
     def __init__(self, node: DevNode, process: subprocess.Popen[str]) -> None:
@@ -189,7 +189,7 @@ class Tour:
         self.show(second, "elect primary", expect=3)
         self.show(second, "roles", expect=0)
 
-    def _show_take_over(self, holder: Service, standby: Service) -> None:
+    def _show_take_over(self, holder: BackgroundRun, standby: BackgroundRun) -> None:
         dead = holder.node.name
         heir = standby.node.name
         self.chapter(
@@ -202,7 +202,7 @@ class Tour:
         self.follow(standby, until="serving in term")
         self.say(f"\nThe service was back on {heir} {monotonic() - killed_s:.1f} s after {dead} died.")
 
-    def _show_no_quorum(self, cluster: DevCluster, holder: Service) -> None:
+    def _show_no_quorum(self, cluster: DevCluster, holder: BackgroundRun) -> None:
         left = cluster.size // 2
         name = holder.node.name
         self.chapter(
@@ -258,17 +258,17 @@ class Tour:
             raise UnexpectedResult(f"`polity {command}` on {node.name} exited with {done.returncode}")
 
     @contextmanager
-    def start(self, node: DevNode, command: str) -> Iterator[Service]:
+    def start(self, node: DevNode, command: str) -> Iterator[BackgroundRun]:
         """Run a command on a node in the background, until the end of the `with` block."""
         self._prompt(node, f"{command} &")
         with node.popen(*shlex.split(command)) as process:
-            service = Service(node, process)
+            service = BackgroundRun(node, process)
             try:
                 yield service
             finally:
                 service.kill()
 
-    def follow(self, service: Service, *, until: str) -> None:
+    def follow(self, service: BackgroundRun, *, until: str) -> None:
         """Print the service's output up to the line that contains `until`. Raises UnexpectedResult."""
         deadline = Deadline(_PATIENCE_S)
         line = ""

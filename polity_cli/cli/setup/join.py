@@ -16,8 +16,8 @@ from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, 
 from polity_cli.errors import BadInput, NotFounded
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.setup import addresses
-from polity_cli.setup.addresses import Address
-from polity_cli.setup.admission import Admission, admit, current_keys
+from polity_cli.setup.addresses import GossipAddress
+from polity_cli.setup.admission import JoinAdmission, admit, current_keys
 from polity_cli.setup.clone import as_new_node
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, parse_keys, read_keys
@@ -65,14 +65,14 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         if options.dry_run:
             needs_key = not no_key and not machine.is_foreign
             # The output hides every key, so any key stands in for the one that a real run asks for.
-            admission = Admission(current_keys(machine) or given or [new_key()] * needs_key, ())
+            admission = JoinAdmission(current_keys(machine) or given or [new_key()] * needs_key, ())
         else:
             attempt = partial(admit, machine, node, target, given, cache(_ask_for_key))
             admission = _admit_when_up(attempt, options.timeout)
         # Further seeds let the node return while the first seed is down. Serf stops trying as soon as it has
         # reached one seed, so the node itself must not be among them.
         others = [
-            Address(member.addr, member.port)
+            GossipAddress(member.addr, member.port)
             for member in admission.members
             if member.status == MemberStatus.ALIVE and machine.settings.namespace in member.tags
         ]
@@ -82,7 +82,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         return invocation.report(set_up(machine, node, changes, options, target))
 
 
-def _admit_when_up(attempt: Callable[[], Admission], timeout_s: float) -> Admission:
+def _admit_when_up(attempt: Callable[[], JoinAdmission], timeout_s: float) -> JoinAdmission:
     """Wait until `polity init` has run on the other node, so that all nodes can be set up at once."""
     deadline = Deadline(timeout_s)
     said = ""

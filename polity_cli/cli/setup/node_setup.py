@@ -19,11 +19,11 @@ from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
 from polity_cli.setup import clone, first_run, services
-from polity_cli.setup.addresses import Address
-from polity_cli.setup.files import Changes
+from polity_cli.setup.addresses import GossipAddress
+from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
-from polity_cli.setup.node import NodeSetup, Request
-from polity_cli.setup.readiness import Readiness, Standing
+from polity_cli.setup.node import NodeSetup, SetupRequest
+from polity_cli.setup.readiness import NodeReadiness, Standing
 from polity_cli.setup.scout import serf_program
 from polity_cli.setup.start import start_node
 from polity_cli.system import precedence_units
@@ -65,7 +65,7 @@ _OPTIONS = (
 
 
 class SetupOptions(NamedTuple):
-    request: Request
+    request: SetupRequest
     dry_run: bool
     timeout: float
     as_json: bool
@@ -76,7 +76,7 @@ def with_setup_options(function: Function) -> Callable[..., Any]:
 
     @wraps(function)
     def wrapped(*, dry_run: bool, timeout: float, as_json: bool, **given: Any) -> Any:
-        request = Request(*(given.pop(name) for name in Request._fields))
+        request = SetupRequest(*(given.pop(name) for name in SetupRequest._fields))
         return function(options=SetupOptions(request, dry_run, timeout, as_json), **given)
 
     return add_options(wrapped, *_OPTIONS)
@@ -96,9 +96,9 @@ def this_machine() -> LocalMachine:
 def set_up(
     machine: LocalMachine,
     node: NodeSetup,
-    changes: Changes,
+    changes: SetupChanges,
     options: SetupOptions,
-    seed: Address | None = None,
+    seed: GossipAddress | None = None,
     *,
     is_sole_voter: bool = False,
 ) -> Answer:
@@ -135,7 +135,7 @@ def set_up(
         text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
         return Answer({"outcome": "not_started", **data}, text, note=note)
     status = terminal.StatusLine()
-    ready = Readiness(
+    ready = NodeReadiness(
         changes.settings,
         node,
         Deadline(options.timeout),
@@ -153,7 +153,7 @@ def set_up(
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
 
-def _preview(changes: Changes) -> Iterator[str]:
+def _preview(changes: SetupChanges) -> Iterator[str]:
     for file in changes.files:
         yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
         if not file.is_secret:
@@ -176,7 +176,7 @@ def _state(standing: Standing) -> str:
     )
 
 
-def _ports(node: NodeSetup, changes: Changes) -> str:
+def _ports(node: NodeSetup, changes: SetupChanges) -> str:
     settings = changes.settings
     ports = [f"{node.address.port} (TCP and UDP) between all nodes"]
     if node.has_agent and (direct := settings.direct or DirectSettings()).enabled:
@@ -184,9 +184,9 @@ def _ports(node: NodeSetup, changes: Changes) -> str:
     text = f"Ports to keep open: {', '.join(ports)}."
     if node.has_agent and (settings.http or node.has_http):
         page = (
-            Address(settings.http.host, settings.http.port)
+            GossipAddress(settings.http.host, settings.http.port)
             if settings.http
-            else Address(node.address.host, HTTP_PORT)
+            else GossipAddress(node.address.host, HTTP_PORT)
         )
         text += f" The page: http://{page}/"
     return text

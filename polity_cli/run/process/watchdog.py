@@ -87,7 +87,7 @@ class WatchdogEvent(StrEnum):
     ENDED = "ended"
 
 
-class Duty(NamedTuple):
+class Assignment(NamedTuple):
     """The command that a watchdog supervises, and how to give its role back."""
 
     role: str
@@ -109,7 +109,7 @@ class Duty(NamedTuple):
         return [*self.resign, "--term", term, "--", self.role]
 
 
-def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
+def serve(duty: Assignment, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
     """Supervise the command of the runner, which is the parent of this process, and exit.
 
     `mask` are the signals that were blocked when polity was started.
@@ -123,7 +123,7 @@ def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> N
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     os.environ.update(duty.environment)
     processes.adopt_orphans()
-    watchdog = _Watchdog(duty, orders, events, ignored)
+    watchdog = _CommandWatchdog(duty, orders, events, ignored)
     watchdog.serve()
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
@@ -132,7 +132,7 @@ def serve(duty: Duty, orders: int, events: int, mask: Collection[int] = ()) -> N
     os._exit(0)
 
 
-def _give_back(duty: Duty, term: str, ignored: Collection[int]) -> NoReturn:
+def _give_back(duty: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
     """Become the program that gives the role back.
 
     It inherits the locks, so that no other run of the role starts on this node until it has finished.
@@ -146,10 +146,10 @@ def _give_back(duty: Duty, term: str, ignored: Collection[int]) -> NoReturn:
     os.execv(duty.resign[0], duty.give_back(term))
 
 
-class _Watchdog:
+class _CommandWatchdog:
     """Serves one runner and starts one command, which inherits neither `orders` nor `events`."""
 
-    def __init__(self, duty: Duty, orders: int, events: int, ignored: Collection[int]) -> None:
+    def __init__(self, duty: Assignment, orders: int, events: int, ignored: Collection[int]) -> None:
         self._duty = duty
         self._orders = orders
         self._events = events

@@ -24,7 +24,7 @@ class WatchdogLink:
         self.pid = 0
         self.orders = -1
         self.events = -1
-        self._duty: watchdog.Duty | None = None
+        self._duty: watchdog.Assignment | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
@@ -66,7 +66,7 @@ class WatchdogLink:
         except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
             return True
 
-    def _fork(self, duty: watchdog.Duty) -> None:
+    def _fork(self, duty: watchdog.Assignment) -> None:
         with ExitStack() as watchdogs_ends, ExitStack() as own_ends:
             orders_r, orders_w = os.pipe()
             watchdogs_ends.callback(os.close, orders_r)
@@ -95,10 +95,10 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
     }
 
 
-def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Duty:
+def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it starts a `polity` command to give the role back.
     resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options]
-    return watchdog.Duty(
+    return watchdog.Assignment(
         role=job.role,
         argv=job.argv,
         environment=environment_of(job, node),

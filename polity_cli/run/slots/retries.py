@@ -68,8 +68,8 @@ A drained node waits for MAY_TAKE_S, because its drain may have caused a hand-ov
 """
 _ASK_S = 60.0
 """How often to ask a quorum although nothing seems to change, in case this node's voter has missed news."""
-_LOOK_S = 1.0
-"""The shortest time between two looks without news: hooks bear one query a second."""
+_POLL_S = 1.0
+"""The shortest time between two polls without news: hooks bear one query a second."""
 _VOTE_S = 0.2
 """News may come with the first vote. A query that completed the vote itself would send no reason."""
 _AGENTS_HANDICAP_S = 3.0
@@ -90,14 +90,14 @@ def described(role: str, run: SlotRun) -> str:
     return f"attempt {run.attempt} for the slot {run.slot} of {role}{where} {run.how_it_ended}"
 
 
-class Progress(NamedTuple):
+class SlotProgress(NamedTuple):
     """What a quorum knows of a slot: the role's tenure, and the slot's attempts, newest first."""
 
     tenure: Tenure = VACANT
     runs: Sequence[SlotRun] = ()
 
 
-def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progress:
+def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotProgress:
     """Find a slot's attempts in a log. If the role is at this slot, the first is the one that it has used."""
     log = [entry for entry in log if entry.term <= tenure.term]
     by_attempt: dict[int, SlotRun] = {}
@@ -111,7 +111,7 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> Progr
             by_attempt[made] = SlotRun(slot, Fate.UNKNOWN, attempt=made)
         if tenure.exit_code == 0:  # only the log proves a failure
             by_attempt[made] = by_attempt[made].settled_by(tenure)
-    return Progress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
+    return SlotProgress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
 
 
 def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
@@ -136,7 +136,7 @@ class Attempts:
     """
 
     def __init__(self, job: Job, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
-        self.progress = Progress()
+        self.progress = SlotProgress()
         self.own: dict[int, Ended] = {}
         self._job = job
         self._client = client
@@ -241,7 +241,7 @@ class Attempts:
                     if self._left_s() <= 0:
                         raise
                     failures += 1
-                    pause_s = backoff_s(failures, _LOOK_S, _ASK_S)
+                    pause_s = backoff_s(failures, _POLL_S, _ASK_S)
                 if pause_s <= 0:
                     return self._next_job()
                 has_news = self._sleep(min(pause_s, _ASK_S, self._left_s()))
@@ -271,7 +271,7 @@ class Attempts:
             return self._pause_after(latest, left_s, has_agent=session.has_agent)
         if left_s <= 0:
             raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
-        return max(_LOOK_S, job.bounds.lease_s / 4)
+        return max(_POLL_S, job.bounds.lease_s / 4)
 
     def _pause_after(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
         """Like `_pause_s`, after an attempt that has ended without a success."""
@@ -282,7 +282,7 @@ class Attempts:
         ended_ago_s = monotonic() - self._ended_s[latest.attempt]
         if not has_failed(latest):
             if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
-                return _LOOK_S  # a voter that has the reason may answer the next time
+                return _POLL_S  # a voter that has the reason may answer the next time
             why = "it is not retried, because it is not certain that it failed"
             raise self._last_word(latest, why, is_told=False)
         if latest.attempt > job.retries:
@@ -314,7 +314,7 @@ class Attempts:
         deadline = Deadline(self._job.timeout_s)
         tenure = session.tenure_of(self._role, deadline=deadline)
         if not tenure.has_had(self._job.slot):
-            self.progress = Progress(tenure)
+            self.progress = SlotProgress(tenure)
         elif not self._knows_all_about(tenure):
             self.progress = self._read_progress(session, tenure, deadline)
         self._asked_s = monotonic()
@@ -333,7 +333,7 @@ class Attempts:
             return False
         return runs[0].fate is Fate.RUNNING or has_failed(runs[0])
 
-    def _read_progress(self, session: Session, tenure: Tenure, deadline: Deadline) -> Progress:
+    def _read_progress(self, session: Session, tenure: Tenure, deadline: Deadline) -> SlotProgress:
         slot = self._job.slot
 
         def counts(run: SlotRun) -> bool:

@@ -40,7 +40,7 @@ def is_question(message: bytes) -> bool:
     return any(codec.is_kind(message, kind) for kind in _QUESTIONS)
 
 
-class _Request(NamedTuple):
+class _ReceivedRequest(NamedTuple):
     message: bytes
     reply: _Reply | None
     """None for an announcement."""
@@ -68,7 +68,7 @@ class VoterThread:
         self._per_commit = per_commit
         self._most_queued = most_queued
         self._voter: BatchVoter | None = None
-        self._requests: Queue[_Request | None] = Queue()
+        self._requests: Queue[_ReceivedRequest | None] = Queue()
         self._is_started = False
         self._bytes_put = self._bytes_taken = 0
         """Two counters, so that each has only one thread that writes it."""
@@ -83,7 +83,7 @@ class VoterThread:
         has_room = self._requests.qsize() < self._most_queued and queued_bytes < _MAX_QUEUED_BYTES
         if has_room:
             self._bytes_put += len(message)
-            self._requests.put(_Request(message, None if is_news else reply, monotonic()))
+            self._requests.put(_ReceivedRequest(message, None if is_news else reply, monotonic()))
         if is_news or not has_room:
             reply(b"")
 
@@ -92,7 +92,7 @@ class VoterThread:
         self._requests.put(None)
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
-        news: list[_Request] = []
+        news: list[_ReceivedRequest] = []
         news_due_s = 0.0
         while (requests := self._take(max(0.0, news_due_s - monotonic()) if news else None)) is not None:
             if not news:
@@ -110,9 +110,9 @@ class VoterThread:
             if len(asked) > 1:
                 sleep(min(_LINGER_S * len(asked), _LONGEST_LINGER_S))
 
-    def _take(self, timeout_s: float | None) -> list[_Request] | None:
+    def _take(self, timeout_s: float | None) -> list[_ReceivedRequest] | None:
         """Wait for a request, and return all that have arrived. Returns None after `stop`."""
-        requests: list[_Request] = []
+        requests: list[_ReceivedRequest] = []
         with suppress(Empty):
             while len(requests) < self._per_commit:
                 request = self._requests.get(block=not requests, timeout=timeout_s)
@@ -131,7 +131,9 @@ class VoterThread:
         return answers  # noqa: RET504 - the assignment above may fail
 
 
-def _drop_abandoned(requests: list[_Request], loop: asyncio.AbstractEventLoop) -> list[_Request]:
+def _drop_abandoned(
+    requests: list[_ReceivedRequest], loop: asyncio.AbstractEventLoop
+) -> list[_ReceivedRequest]:
     """Return the requests that are still wanted. The others get an empty answer."""
     now_s = monotonic()
     abandoned = [request for request in requests if request.is_abandoned(now_s)]
@@ -141,7 +143,7 @@ def _drop_abandoned(requests: list[_Request], loop: asyncio.AbstractEventLoop) -
     return [request for request in requests if not request.is_abandoned(now_s)]
 
 
-def _deliver(requests: list[_Request], answers: list[bytes | None]) -> None:
+def _deliver(requests: list[_ReceivedRequest], answers: list[bytes | None]) -> None:
     for request, answer in zip(requests, answers, strict=True):
         if request.reply is not None:
             request.reply(answer or b"")

@@ -140,7 +140,7 @@ def _claim_for(cover: Cover) -> Claim:
     return Claim(cover.confirmed_s + fed_for_s(cover.bounds, cover.timeout_s), cover.timeout_s)
 
 
-class _Answer(NamedTuple):
+class _OwnerAnswer(NamedTuple):
     """An owner of an earlier version names no `device`."""
 
     is_armed: bool
@@ -149,14 +149,14 @@ class _Answer(NamedTuple):
     device: str | None = None
 
 
-def _ask() -> _Answer:
+def _ask() -> _OwnerAnswer:
     try:
         with socket.socket(socket.AF_UNIX) as owner:
             owner.settimeout(_ANSWER_S)
             owner.connect(SOCKET)
-            return _Answer(*json.loads(owner.recv(4096))[: len(_Answer._fields)])
+            return _OwnerAnswer(*json.loads(owner.recv(4096))[: len(_OwnerAnswer._fields)])
     except (OSError, ValueError):
-        return _Answer(False, 0, f"{UNIT} does not answer", "")
+        return _OwnerAnswer(False, 0, f"{UNIT} does not answer", "")
 
 
 def unusable(why: str) -> Unfit:

@@ -12,7 +12,7 @@ from glob import glob
 from polity_cli.errors import Unfit
 from polity_cli.system import locks, systemd
 from polity_cli.system.systemd import State
-from polity_cli.system.unit_files import DROP_IN, Changes, read
+from polity_cli.system.unit_files import DROP_IN, FileChanges, read
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.guards import inspection, unit_texts
 from polity_cli.units.members.kinds.registry import kind_of
@@ -22,7 +22,7 @@ LASTING_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
 
 
-class Busy(Unfit):
+class FilesBusy(Unfit):
     """Another process is changing the files."""
 
 
@@ -34,7 +34,7 @@ def changing(timeout_s: float = 120) -> Iterator[None]:
     except OSError as error:
         raise Unfit(f"cannot lock {_LOCK}: {error.strerror}", hint="check that /run can be written") from None
     if lock is None:
-        raise Busy(
+        raise FilesBusy(
             "another `polity service add` or `remove` is at work on this machine",
             hint="wait for its end, and run this command again",
         )
@@ -82,13 +82,13 @@ def _is_read_only(path: str) -> bool:
         return True
 
 
-def plan(tie: Tie, wanted: Mapping[str, str]) -> Changes:
+def plan(tie: Tie, wanted: Mapping[str, str]) -> FileChanges:
     """Compare this machine's files of the tie with the `wanted` ones."""
     written = {path: text for path, text in wanted.items() if read(path) != text}
     deleted = [path for path in _present_files(tie) if path not in wanted]
     if wanted:  # a copy in /usr/local that cannot be deleted is hidden by the one in /etc
         deleted = [path for path in deleted if not _is_read_only(path)]
-    return Changes(written, deleted)
+    return FileChanges(written, deleted)
 
 
 def drop_ins_of(tie: Tie) -> list[str]:

@@ -8,7 +8,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd, unit_files
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import State
-from polity_cli.system.unit_files import Changes, read
+from polity_cli.system.unit_files import FileChanges, read
 from polity_cli.units.fences.registry import shared_files
 from polity_cli.units.guards import inspection, layout, unit_texts
 from polity_cli.units.tie import Line, Tie
@@ -40,7 +40,7 @@ class Repair:
         try:
             with layout.changing(timeout_s=0):
                 self._repair()
-        except layout.Busy:
+        except layout.FilesBusy:
             return False
         except Unfit as error:
             hint = "polity tries again by itself once that is corrected"
@@ -62,17 +62,17 @@ class Repair:
                 systemd.systemctl("daemon-reload")
                 self._reloaded_for = unguarded
 
-    def changes(self, states: Mapping[str, State]) -> Changes:
+    def changes(self, states: Mapping[str, State]) -> FileChanges:
         """Return the changes that this supervisor may make. Raises Unfit."""
         # With another line the tie was changed or removed, and these files are no longer wanted.
         if not Line.of(self._command).value("lease") or self._tie.command() != self._command:
-            return Changes({}, [])
+            return FileChanges({}, [])
         planned = layout.plan(self._tie, layout.wanted_files(self._tie, self._command, states))
         if self._knows_best(states):
             own = {path: text for path, text in planned.written.items() if not self._is_foreign(path, text)}
-            return Changes(own, [path for path in planned.deleted if path not in shared_files(self._tie)])
+            return FileChanges(own, [path for path in planned.deleted if path not in shared_files(self._tie)])
         missing = {path: text for path, text in planned.written.items() if not read(path)}
-        return Changes(missing, [])
+        return FileChanges(missing, [])
 
     def _knows_best(self, states: Mapping[str, State]) -> bool:
         """Return whether the wanted text of a file is better than any other."""

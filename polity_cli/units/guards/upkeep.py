@@ -25,7 +25,7 @@ _PAUSE_S = 1.0
 """The least time between two inspections. An upgrade of packages reloads systemd many times."""
 
 
-class Upkeep:
+class TieInspector:
     """Keeps the latest findings about a tie. The simulation replaces this class."""
 
     def __init__(self, tie: Tie, definition: Definition) -> None:

@@ -1,6 +1,6 @@
 """The addresses, mounts and services of a tie: how they are observed, started, stopped and proved gone.
 
-A supervisor reaches them through `group.py`. `starts.py` and `judge.py` are the pure rules for a `Look`.
+A supervisor reaches them through `group.py`. `starts.py` and `judge.py` are the pure rules for a snapshot.
 `members.py` looks at them, and `removal.py` has the order of a stop. Both leave to `kinds/` what is
 particular to a service, a container or a mount.
 

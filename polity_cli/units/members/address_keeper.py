@@ -31,12 +31,12 @@ _ROUNDING_S = 0.5
 """The kernel counts whole seconds. Even with a lease of 2 s, the next holder waits 0.6 s beyond the cover."""
 
 
-class _Order(NamedTuple):
+class _AddressOrder(NamedTuple):
     until_s: float
     may_add: bool
 
 
-class _Trouble(NamedTuple):
+class _AddressTrouble(NamedTuple):
     """Why an address is not on its card, and from when on that ends the term."""
 
     error: NoCard | OSError
@@ -55,13 +55,13 @@ class AddressKeeper:
         self.on_change: Callable[[], object] = lambda: None
         """Is called when `is_set` has changed."""
         self._addresses = addresses
-        self._order: _Order | None = None
-        self._obeyed: _Order | None = None
+        self._order: _AddressOrder | None = None
+        self._obeyed: _AddressOrder | None = None
         self._must_remove = False
         self._changing = threading.Lock()
         self._were_all_set = False
         """Since their last removal."""
-        self._trouble: _Trouble | None = None
+        self._trouble: _AddressTrouble | None = None
         self._card_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
         self._announcer = Announcer()
@@ -85,7 +85,7 @@ class AddressKeeper:
         """
         if not self._addresses:
             return
-        self._order = _Order(boottime_s() + lifetime_s, may_add)
+        self._order = _AddressOrder(boottime_s() + lifetime_s, may_add)
         trouble = self._trouble
         self._wake()
         if trouble is not None and boottime_s() >= trouble.counts_at_s:
@@ -144,7 +144,7 @@ class AddressKeeper:
 
     def _run(self, waker: Waker) -> None:
         while True:
-            with closing(interfaces.Changes()) as changes:
+            with closing(interfaces.LinkEvents()) as changes:
                 while self._order is not None or self._must_remove:
                     with self._changing:
                         was_set = self.is_set
@@ -154,7 +154,7 @@ class AddressKeeper:
                     self._sleep(waker, changes, due_s)
             waker.sleep_until(inf)
 
-    def _sleep(self, waker: Waker, changes: interfaces.Changes, due_s: float) -> None:
+    def _sleep(self, waker: Waker, changes: interfaces.LinkEvents, due_s: float) -> None:
         """Sleep until `due_s`, a new order, or a change of the network."""
         while self.is_kept and self._order is not None and not self._must_remove and boottime_s() < due_s:
             waker.sleep_until(due_s, changes.fileno())
@@ -201,14 +201,14 @@ class AddressKeeper:
         order = self._order
         return 0 if order is None else lifetime_within(order.until_s - boottime_s())
 
-    def _set(self, cards: Cards, address: Address, lifetime_s: int) -> _Trouble | None:
+    def _set(self, cards: Cards, address: Address, lifetime_s: int) -> _AddressTrouble | None:
         try:
             card = cards.card_for(address)
             self._card_names[address] = socket.if_indextoname(card)
             cards.set(address, card, lifetime_s)
         except (NoCard, OSError) as error:
             _renew(cards, address, lifetime_s)
-            return _Trouble(error, boottime_s() + self._patience_s(address))
+            return _AddressTrouble(error, boottime_s() + self._patience_s(address))
         with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
             self._announcer.announce(address.ip, card)
         return None
@@ -221,7 +221,7 @@ class AddressKeeper:
         is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
         return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
 
-    def _note(self, troubles: list[_Trouble]) -> None:
+    def _note(self, troubles: list[_AddressTrouble]) -> None:
         earlier = self._trouble
         if not troubles:
             self._trouble = None
@@ -235,7 +235,7 @@ class AddressKeeper:
             logger.debug("waiting %.0f s for the network", max(0, worst.counts_at_s - boottime_s()))
             self._trouble = worst
         else:
-            self._trouble = _Trouble(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
+            self._trouble = _AddressTrouble(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
 
 
 def _renew(cards: Cards, address: Address, lifetime_s: int) -> None:

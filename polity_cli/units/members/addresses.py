@@ -75,7 +75,7 @@ def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Addres
 
 
 def remove_all(addresses: Collection[Address]) -> None:
-    """Remove these addresses from all cards. Only another look tells whether that has worked."""
+    """Remove these addresses from all cards. Only another reading tells whether that has worked."""
     with suppress(OSError):
         cards = Cards(addresses)
         for address in addresses:
@@ -85,7 +85,7 @@ def remove_all(addresses: Collection[Address]) -> None:
 
 
 class Cards:
-    """One look at the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
+    """One reading of the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
 
     def __init__(self, floating: Collection[Address]) -> None:
         ips = {address.ip for address in floating}

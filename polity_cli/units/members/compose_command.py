@@ -143,7 +143,9 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
         starts_dependencies="--no-deps" not in rest.split(),
         profiles=tuple(filter(None, profiles)),
         env_file=os.path.join(working_folder, env_files[-1]),
-        variables=tuple(it for it in variables.items() if user == "root" or it[0].startswith("COMPOSE_")),
+        variables=tuple(
+            pair for pair in variables.items() if user == "root" or pair[0].startswith("COMPOSE_")
+        ),
         detaches=found["verb"] == "start" or bool(_DETACHES.search(rest)),
     )
 

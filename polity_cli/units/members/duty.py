@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from polity_cli.units.members.look import Look, Patrol
+from polity_cli.units.members.snapshot import Patrol, UnitSnapshot
 
 
 class Duty(Enum):
@@ -26,7 +26,7 @@ class Start(NamedTuple):
     """The verb of `systemctl`, and its options."""
 
 
-class Wish(NamedTuple):
+class MemberWish(NamedTuple):
     """What one step of the supervisor wants of the members."""
 
     duty: Duty = Duty.LEAVE
@@ -63,18 +63,18 @@ class MemberFacts(NamedTuple):
     duty: Duty
     now_s: float
     """By `time.monotonic`, which is systemd's clock."""
-    look: Look | None
+    snapshot: UnitSnapshot | None
     """The latest under RUN. Under STOP, how the term has left the units."""
     patrol: Patrol | None
     """The latest under PATROL."""
     stop: StopFacts
     is_current: bool
-    """Whether the look has begun after all that the supervisor has asked for."""
+    """Whether the snapshot has begun after all that the supervisor has asked for."""
     is_silent: bool
-    """Whether systemd, an engine or a disk has long kept a look waiting."""
+    """Whether systemd, an engine or a disk has long kept a snapshot waiting."""
     are_addresses_set: bool
     cleared: str
-    """The service of `Wish.remains`, once it can start again."""
+    """The service of `MemberWish.remains`, once it can start again."""
     refusals: Mapping[str, str]
     """The error of each unit whose latest start systemd has refused."""
     restarts: Mapping[str, int]

@@ -1,6 +1,6 @@
 """Does to the members of a tie what its supervisor wishes, and tells it what they do. It decides nothing.
 
-systemd may hang, so one thread makes all starts and looks, and a `Removal` has threads of its own.
+systemd may hang, so one thread makes all starts and snapshots, and a `Removal` has threads of its own.
 """
 
 import os
@@ -22,13 +22,13 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.duty import Duty, MemberFacts, Start, StopFacts, Wish
-from polity_cli.units.members.look import Look, Patrol, tried_s
-from polity_cli.units.members.lookout import Lookout
+from polity_cli.units.members.duty import Duty, MemberFacts, MemberWish, Start, StopFacts
 from polity_cli.units.members.members import UNCHECKED, Members
-from polity_cli.units.members.observer import Observer
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
+from polity_cli.units.members.snapshot import Patrol, UnitSnapshot, tried_s
+from polity_cli.units.members.snapshot_reader import SnapshotReader
+from polity_cli.units.members.unit_watcher import UnitWatcher
 from polity_cli.units.tie import Tie
 
 _REFUSED_S = 1.0
@@ -37,19 +37,19 @@ _SILENT_S = 30.0
 """systemd answers nobody while it reloads, which takes a slow machine many seconds."""
 
 
-class _Finding(NamedTuple):
+class _MemberFinding(NamedTuple):
     """What the thread has seen after `request` was made."""
 
     request: Stop | None = None
-    look: Look | None = None
+    snapshot: UnitSnapshot | None = None
     patrol: Patrol | None = None
     cleared: str = ""
 
 
-class _Shift:
+class _MemberShift:
     """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
 
-    def __init__(self, wish: Wish) -> None:
+    def __init__(self, wish: MemberWish) -> None:
         self.wish = wish
         self.over = Stop()
         self.request = Stop(self.over)
@@ -57,9 +57,9 @@ class _Shift:
         self.starts: deque[Start] = deque()
         self.turns: frozenset[str] | None = None
         self.refusals: dict[str, str] = {}
-        self.finding = _Finding()
+        self.finding = _MemberFinding()
         self.asked_s = monotonic()
-        """Since when a look is awaited."""
+        """Since when a snapshot is awaited."""
         self.removal: Removal | None = None
 
 
@@ -68,18 +68,18 @@ class Group:
 
     def __init__(self, tie: Tie, definition: Definition, wake: Callable[..., object]) -> None:
         self.on_patrol: Callable[[], object] = lambda: None
-        """Is called after each look for strays, in the thread that makes it."""
+        """Is called after each search for strays, in the thread that makes it."""
         self._tie = tie
         self._members = Members(tie, definition)
         self.addresses = self._members.address_keeper
         self.addresses.on_change = wake
-        self._observer = Observer(self._members, systemd_signals.listener)
-        self._lookout = Lookout(self._members, self._observer)
+        self._watcher = UnitWatcher(self._members, systemd_signals.listener)
+        self._snapshots = SnapshotReader(self._members, self._watcher)
         self._restarts = Restarts(f"{tie.runtime_folder}/restarts")
         self._wake = wake
-        self._shift = _Shift(Wish())
+        self._shift = _MemberShift(MemberWish())
         self._starting = threading.Lock()
-        """A start must not follow the last look of a stop."""
+        """A start must not follow the last snapshot of a stop."""
         self._thread: Future[None] = run_in_thread("polity units", self._serve)
         self._thread.add_done_callback(wake)
 
@@ -96,16 +96,16 @@ class Group:
         if self._thread.done():
             self._thread.result()
         shift = self._shift
-        stop = _facts_of(shift.removal)  # first, so that the end of a stop never comes without its look
+        stop = _facts_of(shift.removal)  # first, so that the end of a stop never comes without its snapshot
         finding = shift.finding
         now_s = monotonic()
         return MemberFacts(
             duty=shift.wish.duty,
             now_s=now_s,
-            look=finding.look,
+            snapshot=finding.snapshot,
             patrol=finding.patrol,
             stop=stop,
-            is_current=finding.look is not None and finding.request is shift.request,
+            is_current=finding.snapshot is not None and finding.request is shift.request,
             is_silent=now_s > shift.asked_s + _SILENT_S,
             are_addresses_set=self.addresses.is_set,
             cleared=finding.cleared,
@@ -113,7 +113,7 @@ class Group:
             restarts=self._restarts.counts(),
         )
 
-    def apply(self, wish: Wish, environment: Mapping[str, str]) -> None:
+    def apply(self, wish: MemberWish, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
         if wish.duty is not self._shift.wish.duty:
             self._begin_shift(wish, environment)
@@ -133,7 +133,7 @@ class Group:
             shift.removal.hurry()
 
     def look_again(self) -> None:
-        """Let no look count as current that has begun before this call."""
+        """Let no snapshot count as current that has begun before this call."""
         shift = self._shift
         earlier = shift.request
         shift.request = Stop(shift.over)
@@ -160,11 +160,11 @@ class Group:
             else:
                 os.unlink(self._tie.stopped_file)
 
-    def _begin_shift(self, wish: Wish, environment: Mapping[str, str]) -> None:
+    def _begin_shift(self, wish: MemberWish, environment: Mapping[str, str]) -> None:
         if wish.duty is Duty.RUN:
             self._give_permit(environment)
         earlier = self._shift
-        self._shift = _Shift(wish)
+        self._shift = _MemberShift(wish)
         earlier.over.set()
         if earlier.removal is not None:
             earlier.removal.close()
@@ -175,9 +175,9 @@ class Group:
         if wish.duty is Duty.STOP:
             self._begin_stop(self._shift, earlier.wish.since_s)
 
-    def _begin_stop(self, shift: _Shift, since_s: float) -> None:
-        def note_last_look(states: Mapping[str, systemd.State]) -> None:
-            shift.finding = _Finding(look=self._lookout.last_look(states, since_s))
+    def _begin_stop(self, shift: _MemberShift, since_s: float) -> None:
+        def note_last_states(states: Mapping[str, systemd.State]) -> None:
+            shift.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
             self._wake()
 
         ends_term = os.path.exists(self._tie.permit)
@@ -187,7 +187,7 @@ class Group:
             self._members,
             self._wait_for_starts,
             is_sick=shift.wish.is_sick,
-            on_first_look=note_last_look if ends_term else None,
+            on_first_states=note_last_states if ends_term else None,
         )
         shift.removal.gone.add_done_callback(self._wake)
 
@@ -201,7 +201,7 @@ class Group:
                 members.set_turn(unit, may_start=False)
         files.replace(self._tie.permit, _environment_file(environment), 0o644)
 
-    def _set_turns(self, shift: _Shift, turns: frozenset[str]) -> None:
+    def _set_turns(self, shift: _MemberShift, turns: frozenset[str]) -> None:
         if turns == shift.turns:
             return
         shift.turns = None
@@ -220,7 +220,7 @@ class Group:
         while True:
             shift = self._shift
             if shift.wish.duty is Duty.RUN:
-                self._lookout = Lookout(self._members, self._observer)
+                self._snapshots = SnapshotReader(self._members, self._watcher)
                 self._keep_looking(shift, partial(self._look_at_work, shift))
             elif shift.wish.duty is Duty.PATROL:
                 self._members.reset_failed()
@@ -228,16 +228,16 @@ class Group:
             else:
                 shift.over.wait()
 
-    def _keep_looking(self, shift: _Shift, look: Callable[[], _Finding]) -> None:
+    def _keep_looking(self, shift: _MemberShift, read: Callable[[], _MemberFinding]) -> None:
         while not shift.over.is_set():
             request = shift.request
             shift.asked_s = min(shift.asked_s, monotonic())
             while shift.starts:
                 self._start(shift, shift.starts.popleft())
             if request is not shift.finding.request:
-                self._observer.wake()
+                self._watcher.wake()
             try:
-                finding = look()._replace(request=request)
+                finding = read()._replace(request=request)
             except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
                 logger.debug("%s: sees nothing, because %s", self._members.definition.role, error)
             else:
@@ -245,9 +245,9 @@ class Group:
                 if finding != shift.finding:
                     shift.finding = finding
                     self._wake()
-            self._observer.wait(request)
+            self._watcher.wait(request)
 
-    def _start(self, shift: _Shift, start: Start) -> None:
+    def _start(self, shift: _MemberShift, start: Start) -> None:
         logger.debug("%s: asks systemd for a %s", start.unit, start.words[0])
         if shift.refusals.pop(start.unit, None):
             shift.over.wait(_REFUSED_S)
@@ -261,23 +261,23 @@ class Group:
             logger.warning("%s cannot be started: %s", start.unit, error)
             shift.refusals[start.unit] = str(error)
 
-    def _look_at_work(self, shift: _Shift) -> _Finding:
-        look = self._lookout.look(shift.wish.since_s)
+    def _look_at_work(self, shift: _MemberShift) -> _MemberFinding:
+        snapshot = self._snapshots.look(shift.wish.since_s)
         unit = shift.wish.remains
-        if unit and look.has_crashed(unit) and self._members.end_remains(unit, look.states[unit]):
-            return _Finding(look=look, cleared=unit)
-        return _Finding(look=look)
+        if unit and snapshot.has_crashed(unit) and self._members.end_remains(unit, snapshot.states[unit]):
+            return _MemberFinding(snapshot=snapshot, cleared=unit)
+        return _MemberFinding(snapshot=snapshot)
 
-    def _patrol(self, shift: _Shift) -> _Finding:
+    def _patrol(self, shift: _MemberShift) -> _MemberFinding:
         patrol = Patrol()
         with suppress(Unfit, OSError):
-            states = self._observer.look()
+            states = self._watcher.look()
             patrol = Patrol(self._find_stray(states, shift.over), tried_s(self._members.definition, states))
         is_new = shift.finding.patrol is None or not shift.finding.patrol.stray
         if patrol.stray and is_new and not shift.over.is_set():
             self._note_stray(patrol.stray)
         self.on_patrol()
-        return _Finding(patrol=patrol)
+        return _MemberFinding(patrol=patrol)
 
     def _find_stray(self, states: Mapping[str, systemd.State], over: Stop) -> str:
         for name, state in states.items():

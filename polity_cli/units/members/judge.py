@@ -4,7 +4,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from polity_cli.system.systemd import State, is_down
-from polity_cli.units.members.look import Look
+from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import (
     awaits_restart,
     failed_step,
@@ -15,7 +15,7 @@ from polity_cli.units.members.states import (
 )
 
 
-class Ending(Enum):
+class UnitEnding(Enum):
     CRASHED = auto()
     """The unit was up, so a restart in place may help."""
     FAILED = auto()
@@ -25,62 +25,66 @@ class Ending(Enum):
     """A person has stopped the unit, or a unit that it needs."""
 
 
-class Verdict(NamedTuple):
-    ending: Ending
+class UnitVerdict(NamedTuple):
+    ending: UnitEnding
     unit: str
     why: str = ""
 
 
-def judge_unit(unit: str, since_s: float, look: Look, refusal: str) -> Verdict | None:
+def judge_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) -> UnitVerdict | None:
     """Return how a named unit has ended, if it has. It should be starting or running since `since_s`.
 
     `refusal` is the error with which systemd has answered polity's latest start.
     """
-    state = look.states[unit]
+    state = snapshot.states[unit]
     has_been_up = time_of(state, "ActiveEnter") >= since_s
     if not has_been_up and time_of(state, "Condition") < since_s:
-        return None if state["Job"] and not refusal else _failed_start(unit, look, refusal)
+        return None if state["Job"] and not refusal else _failed_start(unit, snapshot, refusal)
     # This comes before the job, because a start that is queued now would wait without end.
     if is_dying(state) or awaits_restart(state):
-        ending = Ending.CRASHED if has_been_up and not failed_step(state) else Ending.FAILED
-        return Verdict(ending, unit, how_it_ended(unit, state))
+        ending = UnitEnding.CRASHED if has_been_up and not failed_step(state) else UnitEnding.FAILED
+        return UnitVerdict(ending, unit, how_it_ended(unit, state))
     if state["Job"]:
         return None
-    if lost := look.sights[unit].lost:
-        return Verdict(Ending.CRASHED, unit, lost)
+    if lost := snapshot.sights[unit].lost:
+        return UnitVerdict(UnitEnding.CRASHED, unit, lost)
     if not is_down(state):
         return None
-    if unit in look.definition.services:
-        return judge_down_service(unit, look)
-    return Verdict(Ending.FAILED, unit, f"{unit} was unmounted") if has_been_up else _failed_start(unit, look)
+    if unit in snapshot.definition.services:
+        return judge_down_service(unit, snapshot)
+    return (
+        UnitVerdict(UnitEnding.FAILED, unit, f"{unit} was unmounted")
+        if has_been_up
+        else _failed_start(unit, snapshot)
+    )
 
 
-def judge_down_service(unit: str, look: Look) -> Verdict | None:
+def judge_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | None:
     """Return why a service is down. One that ends by itself is not down, but waits for its restart."""
-    state = look.states[unit]
-    needed = look.failed_needs.get(unit)
-    if needed in look.definition.units:
-        return Verdict(Ending.TAKEN_ALONG, unit)
+    state = snapshot.states[unit]
+    needed = snapshot.failed_needs.get(unit)
+    if needed in snapshot.definition.units:
+        return UnitVerdict(UnitEnding.TAKEN_ALONG, unit)
     if needed:
-        return Verdict(Ending.CRASHED, unit, f"{needed} has ended, and {unit} needs it")
+        return UnitVerdict(UnitEnding.CRASHED, unit, f"{needed} has ended, and {unit} needs it")
     if _was_skipped(state) or state["Result"] == "exec-condition":
-        return _failed_start(unit, look)
-    if any(look.states[mount]["Job"] for mount in look.definition.mounts_before(unit)):
+        return _failed_start(unit, snapshot)
+    if any(snapshot.states[mount]["Job"] for mount in snapshot.definition.mounts_before(unit)):
         return None  # the mount gets the verdict, if its stop succeeds
-    return Verdict(Ending.STOPPED, unit)
+    return UnitVerdict(UnitEnding.STOPPED, unit)
 
 
-def why_follower_ended(name: str, leader: str, look: Look) -> str:
+def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
     """Return how a follower has ended by itself; "" if it has not."""
-    state = look.states[name]
-    if lost := look.sights[name].lost:
+    state = snapshot.states[name]
+    if lost := snapshot.sights[name].lost:
         return lost
     if state["Job"] or not is_down(state):
         return ""
     if state["ActiveState"] == "failed":
         return f"{name} has failed: {state['Result']}"
     has_exited = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
-    return how_it_ended(name, state) if has_exited and look.has_dropped_out(name, leader) else ""
+    return how_it_ended(name, state) if has_exited and snapshot.has_dropped_out(name, leader) else ""
 
 
 def _was_skipped(state: State) -> bool:
@@ -90,12 +94,12 @@ def _was_skipped(state: State) -> bool:
     return tried_s > time_of(state, "InactiveExit") and not was_cancelled
 
 
-def _failed_start(unit: str, look: Look, refusal: str = "") -> Verdict:
-    state = look.states[unit]
+def _failed_start(unit: str, snapshot: UnitSnapshot, refusal: str = "") -> UnitVerdict:
+    state = snapshot.states[unit]
     if refusal:
         why = f"{unit} cannot be started: {refusal}"
     elif failed_step(state):
         why = how_it_ended(unit, state)
     else:
         why = f"{unit} did not start"
-    return Verdict(Ending.FAILED, unit, why)
+    return UnitVerdict(UnitEnding.FAILED, unit, why)

@@ -17,7 +17,7 @@ from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import cgroup, login_sessions, parts, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.kinds.interface import Kind, related
+from polity_cli.units.members.kinds.interface import MemberKind, related
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
@@ -45,14 +45,14 @@ class Members:
         self.addresses = addresses_of(definition.addresses, definition.interfaces)
         self.address_keeper = AddressKeeper(self.addresses)
         self.states: dict[str, State] = {}
-        """Of the latest look."""
+        """Of the latest poll."""
         self.stages: list[list[str]] = [[unit] for unit in definition.units]
         """Each named unit, and then its followers."""
         self.mounted_s = -inf
         """When a stop has last found a named disk mounted, by `boottime_s`."""
         self._cgroups: dict[str, str] = {}
         self._mounts: dict[str, Mount] = {}
-        self._kinds: dict[tuple[str, type[Kind]], Kind] = {}
+        self._kinds: dict[tuple[str, type[MemberKind]], MemberKind] = {}
 
     @property
     def names(self) -> list[str]:
@@ -87,7 +87,7 @@ class Members:
             stages.insert(0, stage)
         return stages
 
-    def kind(self, name: str, state: State) -> Kind:
+    def kind(self, name: str, state: State) -> MemberKind:
         """Return the same object for a unit throughout a term, unless an edit gives the unit another kind."""
         kind = kind_of(name, state)
         return self._kinds.setdefault((name, type(kind)), kind)

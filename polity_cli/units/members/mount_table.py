@@ -1,6 +1,6 @@
 """Reads what is mounted in each namespace, and which processes use it.
 
-This reads only /proc and /sys, because a look into a file system itself would hang with its disk.
+This reads only /proc and /sys, because access to a file system itself would hang with its disk.
 """
 
 import glob
@@ -12,14 +12,14 @@ from typing import NamedTuple
 _IN_MEMORY = ("tmpfs", "ramfs", "overlay")
 
 
-class Place(NamedTuple):
+class MountLocation(NamedTuple):
     """The number of a file system, and a path from its root. These are the same in each namespace."""
 
     number: str
     path: str
 
 
-class Entry(NamedTuple):
+class MountEntry(NamedTuple):
     """A line of mountinfo, see proc(5)."""
 
     number: str
@@ -28,10 +28,10 @@ class Entry(NamedTuple):
     type: str
     source: str
 
-    def place_of(self, path: str) -> Place:
+    def place_of(self, path: str) -> MountLocation:
         """Return where a path leads through this mount."""
         inner = os.path.relpath(path, self.point)
-        return Place(self.number, os.path.normpath(os.path.join(self.root, inner)))
+        return MountLocation(self.number, os.path.normpath(os.path.join(self.root, inner)))
 
     def comes_from(self, source: str) -> bool:
         """Return whether this is a mount of that export or dataset. A mere label, as of tmpfs, is none."""
@@ -47,10 +47,10 @@ class Namespace(NamedTuple):
     """A mount namespace. The `entries` are as the first of `pids` sees them."""
 
     pids: list[int]
-    entries: list[Entry]
+    entries: list[MountEntry]
 
 
-def own_entries() -> list[Entry]:
+def own_entries() -> list[MountEntry]:
     """Return the mounts that this process sees. Raises OSError."""
     return _entries("self")
 
@@ -94,7 +94,7 @@ def paths_in_use(pid: int) -> list[str]:
     return paths
 
 
-def hidden_at(point: str, entries: list[Entry]) -> Place | None:
+def hidden_at(point: str, entries: list[MountEntry]) -> MountLocation | None:
     """Return the folder that a mount at this point hides; None if nothing is hidden."""
     on_top = [entry for entry in entries if entry.point == point]
     around = [entry for entry in entries if entry.point != point and is_within(point, entry.point)]
@@ -106,7 +106,7 @@ def hidden_at(point: str, entries: list[Entry]) -> Place | None:
     return None if is_bound_to_itself else hidden
 
 
-def places_in_use(pid: int, folder: str) -> list[Place]:
+def places_in_use(pid: int, folder: str) -> list[MountLocation]:
     """Return the open files and the working folder that a process has within a folder, unless deleted."""
     try:
         with open(f"/proc/{pid}/mountinfo", errors="surrogateescape") as file:
@@ -139,16 +139,16 @@ def is_within(path: str, folder: str) -> bool:
     return f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
-def _entries(pid: int | str) -> list[Entry]:
+def _entries(pid: int | str) -> list[MountEntry]:
     with open(f"/proc/{pid}/mountinfo", errors="surrogateescape") as file:
         return [_parse(line) for line in file]
 
 
-def _parse(line: str) -> Entry:
+def _parse(line: str) -> MountEntry:
     words = line.split(" ")
     dash = words.index("-")
     fields = [*words[2:5], *words[dash + 1 : dash + 3]]
-    return Entry(*map(_unescape, fields))
+    return MountEntry(*map(_unescape, fields))
 
 
 def _unescape(word: str) -> str:

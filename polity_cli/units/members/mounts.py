@@ -12,7 +12,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
 from polity_cli.units.members import cgroup, disks, mount_table
-from polity_cli.units.members.mount_table import Entry, Namespace, is_within
+from polity_cli.units.members.mount_table import MountEntry, Namespace, is_within
 
 _SYSTEM = re.compile(r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?")
 _NO_DEVICE = (errno.ENOENT, errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM)
@@ -30,7 +30,7 @@ class Mount:
         self.point = point
         self.device = device
         self.source = source
-        self._seen: frozenset[Entry] = frozenset()
+        self._seen: frozenset[MountEntry] = frozenset()
         """What was mounted at `point`, and may have copies left."""
 
     @staticmethod
@@ -134,7 +134,7 @@ class Mount:
             if entry in self._seen or _is_on(entry, numbers) or self._has_same_source(entry)
         ]
 
-    def _has_same_source(self, entry: Entry) -> bool:
+    def _has_same_source(self, entry: MountEntry) -> bool:
         if not entry.comes_from(self.source):
             return False
         return entry.point == self.point or not self._is_source_shared()
@@ -167,7 +167,7 @@ def _is_busy(device: str) -> bool:
     return False
 
 
-def _is_on(entry: Entry, numbers: set[str]) -> bool:
+def _is_on(entry: MountEntry, numbers: set[str]) -> bool:
     """Return whether a mount is on one of these devices. btrfs has its own numbers, so sources count too."""
     return entry.number in numbers or not numbers.isdisjoint(_numbers_of([entry.source]))
 

@@ -17,14 +17,14 @@ from polity_cli.system.systemd import State, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import is_mount
 from polity_cli.units.members.members import UNCHECKED, Members
-from polity_cli.units.members.observer import pause_since
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import was_main_killed
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
+from polity_cli.units.members.unit_watcher import pause_since
 
 BLOCKED_S = 5.0
 """A stop that takes longer is reported, unless systemd is still at it."""
-_BUSY_LOOK_S = 0.2
+_BUSY_POLL_S = 0.2
 """The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
 _STUCK_S = 2 * LONGEST_RETRY_S
 """Within this time without any change, each remedy has had its turn, also KILL."""
@@ -35,7 +35,7 @@ class Removal:
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
-    `on_first_look` gets the states before any of them is this stop's doing.
+    `on_first_states` gets the states before any of them is this stop's doing.
     """
 
     def __init__(
@@ -44,11 +44,11 @@ class Removal:
         wait_for_starts: Callable[[], object] = lambda: None,
         *,
         is_sick: bool = False,
-        on_first_look: Callable[[dict[str, State]], object] | None = None,
+        on_first_states: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
         self.left = f"{UNCHECKED} anything yet"
         self._members = members
-        self._on_first_look = on_first_look
+        self._on_first_states = on_first_states
         self._role = members.definition.role
         self.is_stopping = True
         """Whether a stop is under way, so that waiting may help."""
@@ -131,15 +131,15 @@ class Removal:
                 self._changed_s = monotonic()
                 self.left = left
             pause_s = pause_since(self._changed_s)
-            self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_LOOK_S))
+            self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_POLL_S))
         return False
 
     def _look(self) -> dict[str, State]:
         states = self._members.look()
-        if self._on_first_look is not None:
+        if self._on_first_states is not None:
             with suppress(Unfit):  # the stop matters more
-                self._on_first_look(states)
-            self._on_first_look = None
+                self._on_first_states(states)
+            self._on_first_states = None
         return states
 
     def _sweep(self, states: dict[str, State]) -> str:

@@ -53,7 +53,7 @@ class StackContainer(NamedTuple):
         return self.status in DOWN or (self.status == "removing" and not self.pid)
 
 
-class _Row(NamedTuple):
+class _ContainerRow(NamedTuple):
     id: str
     project: str
     folder: str
@@ -120,7 +120,7 @@ class Stack:
     def _ids(self) -> list[str]:
         command = self.command
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
-        rows = [_Row(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
+        rows = [_ContainerRow(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
         key = (command.words, command.working_folder, command.project, command.services, command.profiles)
         earlier = _VERDICTS.get(key, {})
         verdicts = {row.id: earlier[row.id] for row in rows if row.id in earlier}
@@ -134,21 +134,21 @@ class Stack:
         self.uncertain = sorted(f"{row.project}/{row.service}" for row in new if row not in evident)
         return [row.id for row in rows if verdicts.get(row.id) or row in evident]
 
-    def _is_candidate(self, row: _Row) -> bool:
+    def _is_candidate(self, row: _ContainerRow) -> bool:
         command = self.command
         if command.project:
             return row.project == command.project
         folders = (command.project_folder, os.path.realpath(command.project_folder))
         return os.path.normpath(row.folder) in folders and self._shares_file_with(row)
 
-    def _is_evident(self, row: _Row) -> bool:
+    def _is_evident(self, row: _ContainerRow) -> bool:
         """Return whether the unit alone shows that it starts a candidate."""
         command = self.command
         if row.project != (command.project or command.default_project):
             return False
         return row.service in command.services if command.services else not command.profiles
 
-    def _shares_file_with(self, row: _Row) -> bool:
+    def _shares_file_with(self, row: _ContainerRow) -> bool:
         """Tell apart the stacks of one folder. Version 1 notes the paths as they were typed."""
         own = set(map(os.path.basename, self.command.files or _DEFAULT_FILES))
         return not own.isdisjoint(map(os.path.basename, row.files.split(",")))

@@ -6,8 +6,8 @@
   disk pin tries each layer of the disk once.
 - A clean stop of a service ends the term, but only once no job of `--with` runs.
 
-All that polity remembers is in `Progress`, so a first start, an adoption, a replacement of the supervisor and
-the end of a pin differ only in what they see. All times are by systemd's clock.
+All that polity remembers is in `StartProgress`, so a first start, an adoption, a replacement of the
+supervisor and the end of a pin differ only in what they see. All times are by systemd's clock.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -17,9 +17,15 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from polity_cli.system.systemd import is_down
-from polity_cli.units.members.duty import Duty, MemberFacts, Start, Wish
-from polity_cli.units.members.judge import Ending, Verdict, judge_down_service, judge_unit, why_follower_ended
-from polity_cli.units.members.look import Look, tried_s
+from polity_cli.units.members.duty import Duty, MemberFacts, MemberWish, Start
+from polity_cli.units.members.judge import (
+    UnitEnding,
+    UnitVerdict,
+    judge_down_service,
+    judge_unit,
+    why_follower_ended,
+)
+from polity_cli.units.members.snapshot import UnitSnapshot, tried_s
 from polity_cli.units.members.states import (
     awaits_restart,
     has_main_ended_first,
@@ -51,264 +57,284 @@ class Stage(StrEnum):
     """The unit waits for a restart in place, which is counted already."""
 
 
-class Mark(NamedTuple):
+class StartMark(NamedTuple):
     stage: Stage
     since_s: float
 
 
-class Progress(NamedTuple):
-    marks: Mapping[str, Mark] = MappingProxyType({})
+class StartProgress(NamedTuple):
+    marks: Mapping[str, StartMark] = MappingProxyType({})
     """For each named unit."""
     suspects: frozenset[str] = frozenset()
-    """The followers that one look has found ended. A look is not atomic, so a second one must agree."""
+    """The followers that one snapshot has found ended. It is not atomic, so a second one must agree."""
     own_restarts: Mapping[str, int] = MappingProxyType({})
     """systemd's count for each follower, when that last ran steadily."""
 
     @staticmethod
-    def all_due(units: Iterable[str], now_s: float) -> "Progress":
-        return Progress(dict.fromkeys(units, Mark(Stage.DUE, now_s)))
+    def all_due(units: Iterable[str], now_s: float) -> "StartProgress":
+        return StartProgress(dict.fromkeys(units, StartMark(Stage.DUE, now_s)))
 
-    def marked(self, unit: str, stage: Stage, since_s: float) -> "Progress":
-        return self._replace(marks={**self.marks, unit: Mark(stage, since_s)})
+    def marked(self, unit: str, stage: Stage, since_s: float) -> "StartProgress":
+        return self._replace(marks={**self.marks, unit: StartMark(stage, since_s)})
 
     def with_stage(self, stage: Stage) -> list[str]:
         return [unit for unit, mark in self.marks.items() if mark.stage is stage]
 
 
-class Step(NamedTuple):
-    progress: Progress
-    wish: Wish = Wish(Duty.RUN)
-    end: Verdict | None = None
+class StartStep(NamedTuple):
+    progress: StartProgress
+    wish: MemberWish = MemberWish(Duty.RUN)
+    end: UnitVerdict | None = None
     """Why the term must end."""
     warning: str = ""
 
 
-def next_step(progress: Progress, look: Look, facts: MemberFacts) -> Step:
-    """Return what to do after a current look, without a pin."""
-    step = _accept(progress, look)
+def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
+    """Return what to do after a current snapshot, without a pin."""
+    step = _accept(progress, snapshot)
     if not step.wish.starts:
-        step = _judge(step.progress, look, facts)
-    due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(look.states[unit])]
-    return _with_turns(step, look, but=due)
+        step = _judge(step.progress, snapshot, facts)
+    due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(snapshot.states[unit])]
+    return _with_turns(step, snapshot, but=due)
 
 
-def stopped_s(progress: Progress, look: Look) -> float:
+def stopped_s(progress: StartProgress, snapshot: UnitSnapshot) -> float:
     """Return the time after which a start undoes a person's stop; 0 without such a stop.
 
     A stop counts from its beginning, since the term may end before it does. One during a job is the job's.
     """
-    if all(map(is_up, look.states.values())):  # a holder asks this at each renewal
+    if all(map(is_up, snapshot.states.values())):  # a holder asks this at each renewal
         return 0.0
-    stopped = _stopped_services(_accept(progress, look).progress, look)
-    if stopped and all(stop_began_s(look.states[unit]) > look.job_until_s for unit in stopped):
-        return tried_s(look.definition, look.states)
+    stopped = _stopped_services(_accept(progress, snapshot).progress, snapshot)
+    if stopped and all(stop_began_s(snapshot.states[unit]) > snapshot.job_until_s for unit in stopped):
+        return tried_s(snapshot.definition, snapshot.states)
     return 0.0
 
 
-def is_stopped_for_job(progress: Progress, look: Look) -> bool:
+def is_stopped_for_job(progress: StartProgress, snapshot: UnitSnapshot) -> bool:
     """Return whether a service is stopped while a job of `--with` runs, as for a cold backup."""
-    return look.job_until_s == inf and bool(_stopped_services(progress, look))
+    return snapshot.job_until_s == inf and bool(_stopped_services(progress, snapshot))
 
 
-def _stopped_services(progress: Progress, look: Look) -> list[str]:
+def _stopped_services(progress: StartProgress, snapshot: UnitSnapshot) -> list[str]:
     """Return the services whose clean stop is under way or done."""
-    stopped = [verdict.unit for verdict in _verdicts(progress, look, {}) if verdict.ending is Ending.STOPPED]
-    for unit, job in look.jobs.items():
-        if job == "stop" and progress.marks[unit].stage is not Stage.DUE and unit not in look.failed_needs:
+    stopped = [
+        verdict.unit for verdict in _verdicts(progress, snapshot, {}) if verdict.ending is UnitEnding.STOPPED
+    ]
+    for unit, job in snapshot.jobs.items():
+        if (
+            job == "stop"
+            and progress.marks[unit].stage is not Stage.DUE
+            and unit not in snapshot.failed_needs
+        ):
             stopped.append(unit)
     return stopped
 
 
-def _with_turns(step: Step, look: Look, but: Iterable[str] = ()) -> Step:
-    harmless = frozenset(unit for unit in look.definition.units if not look.services_below(unit))
+def _with_turns(step: StartStep, snapshot: UnitSnapshot, but: Iterable[str] = ()) -> StartStep:
+    harmless = frozenset(unit for unit in snapshot.definition.units if not snapshot.services_below(unit))
     return step._replace(wish=step.wish._replace(turns=harmless.difference(but)))
 
 
-def _starting(progress: Progress, start: Start, since_s: float) -> Step:
-    return Step(progress.marked(start.unit, Stage.STARTED, since_s), Wish(Duty.RUN, starts=(start,)))
+def _starting(progress: StartProgress, start: Start, since_s: float) -> StartStep:
+    return StartStep(
+        progress.marked(start.unit, Stage.STARTED, since_s), MemberWish(Duty.RUN, starts=(start,))
+    )
 
 
 # Without a pin
 
 
-def _accept(progress: Progress, look: Look) -> Step:
+def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
     """Count the units as started that run, or have run, without polity's start."""
     starts: list[Start] = []
     for unit, mark in progress.marks.items():
-        state = look.states[unit]
-        if mark.stage is Stage.STARTED or look.has_crashed(unit):
+        state = snapshot.states[unit]
+        if mark.stage is Stage.STARTED or snapshot.has_crashed(unit):
             continue
-        if is_running(state) or _was_stopped_since(unit, mark.since_s, look):
+        if is_running(state) or _was_stopped_since(unit, mark.since_s, snapshot):
             progress = progress.marked(unit, Stage.STARTED, time_of(state, "ActiveEnter"))
         elif state["ActiveState"] == "activating":
             progress = progress.marked(unit, Stage.STARTED, time_of(state, "Condition"))
         if is_up(state):
-            starts += _missing_followers(unit, look)
-    return Step(progress, Wish(Duty.RUN, starts=tuple(starts)))
+            starts += _missing_followers(unit, snapshot)
+    return StartStep(progress, MemberWish(Duty.RUN, starts=tuple(starts)))
 
 
-def _was_stopped_since(unit: str, since_s: float, look: Look) -> bool:
-    state = look.states[unit]
+def _was_stopped_since(unit: str, since_s: float, snapshot: UnitSnapshot) -> bool:
+    state = snapshot.states[unit]
     is_last_event = time_of(state, "ActiveExit") > max(since_s, time_of(state, "Condition"))
     has_ended_by_itself = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
     return is_last_event and not has_ended_by_itself
 
 
-def _missing_followers(leader: str, look: Look) -> Iterator[Start]:
-    for name in look.followers_of(leader):
-        state = look.states[name]
+def _missing_followers(leader: str, snapshot: UnitSnapshot) -> Iterator[Start]:
+    for name in snapshot.followers_of(leader):
+        state = snapshot.states[name]
         is_missing = state["ActiveState"] == "failed" or not (is_running(state) or is_task(state))
-        if is_missing or look.sights[name].lost:
-            yield _start_of(name, look)
+        if is_missing or snapshot.sights[name].lost:
+            yield _start_of(name, snapshot)
 
 
-def _start_of(name: str, look: Look) -> Start:
-    return Start(name, _RESTART) if look.has_crashed(name) else Start(name)
+def _start_of(name: str, snapshot: UnitSnapshot) -> Start:
+    return Start(name, _RESTART) if snapshot.has_crashed(name) else Start(name)
 
 
-def _judge(progress: Progress, look: Look, facts: MemberFacts) -> Step:
+def _judge(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Act on the first failure, or else on a person's stop, or else go on with the starts."""
-    verdicts = list(_verdicts(progress, look, facts.refusals))
-    failures = [verdict for verdict in verdicts if verdict.ending is not Ending.STOPPED]
+    verdicts = list(_verdicts(progress, snapshot, facts.refusals))
+    failures = [verdict for verdict in verdicts if verdict.ending is not UnitEnding.STOPPED]
     if failures:
-        return _after(failures[0], progress, look, facts)
-    if verdicts and not is_stopped_for_job(progress, look):
-        return Step(progress, end=verdicts[0])
-    progress, verdict = _judge_followers(progress, look, facts.now_s)
+        return _after(failures[0], progress, snapshot, facts)
+    if verdicts and not is_stopped_for_job(progress, snapshot):
+        return StartStep(progress, end=verdicts[0])
+    progress, verdict = _judge_followers(progress, snapshot, facts.now_s)
     if verdict is not None:
-        return _after(verdict, progress._replace(suspects=frozenset()), look, facts)
+        return _after(verdict, progress._replace(suspects=frozenset()), snapshot, facts)
     if progress.suspects:
-        return Step(progress, Wish(Duty.RUN, looks_again=True))
-    if not facts.are_addresses_set or _stopped_services(progress, look):
-        return Step(progress)
-    return _start_next(progress, look, facts)
+        return StartStep(progress, MemberWish(Duty.RUN, looks_again=True))
+    if not facts.are_addresses_set or _stopped_services(progress, snapshot):
+        return StartStep(progress)
+    return _start_next(progress, snapshot, facts)
 
 
-def _verdicts(progress: Progress, look: Look, refusals: Mapping[str, str]) -> Iterator[Verdict]:
+def _verdicts(
+    progress: StartProgress, snapshot: UnitSnapshot, refusals: Mapping[str, str]
+) -> Iterator[UnitVerdict]:
     for unit, mark in progress.marks.items():
-        state = look.states[unit]
+        state = snapshot.states[unit]
         verdict = None
         if mark.stage is Stage.STARTED:
-            verdict = judge_unit(unit, mark.since_s, look, refusals.get(unit, ""))
+            verdict = judge_unit(unit, mark.since_s, snapshot, refusals.get(unit, ""))
         elif mark.stage is Stage.CRASHED and is_down(state) and not state["Job"]:
-            verdict = judge_down_service(unit, look)
+            verdict = judge_down_service(unit, snapshot)
         if verdict is not None:
             yield verdict
 
 
-def _judge_followers(progress: Progress, look: Look, now_s: float) -> tuple[Progress, Verdict | None]:
+def _judge_followers(
+    progress: StartProgress, snapshot: UnitSnapshot, now_s: float
+) -> tuple[StartProgress, UnitVerdict | None]:
     suspects = set()
     own_restarts = dict(progress.own_restarts)
-    leaders = [unit for unit in progress.with_stage(Stage.STARTED) if is_up(look.states[unit])]
+    leaders = [unit for unit in progress.with_stage(Stage.STARTED) if is_up(snapshot.states[unit])]
     for leader in leaders:
-        for name in look.followers_of(leader):
-            if why := why_follower_ended(name, leader, look):
+        for name in snapshot.followers_of(leader):
+            if why := why_follower_ended(name, leader, snapshot):
                 if name in progress.suspects:
-                    return progress, Verdict(Ending.CRASHED, name, why)
+                    return progress, UnitVerdict(UnitEnding.CRASHED, name, why)
                 suspects.add(name)
-            state = look.states[name]
+            state = snapshot.states[name]
             count = int(state["NRestarts"] or 0)
             is_steady = is_up(state) and now_s > time_of(state, "ActiveEnter") + _STEADY_S
             own_restarts[name] = count if is_steady else min(count, own_restarts.get(name, count))
             if count > own_restarts[name] + _MOST_OWN_RESTARTS:
-                return progress, Verdict(Ending.FAILED, name, f"{name} restarts again and again")
+                return progress, UnitVerdict(UnitEnding.FAILED, name, f"{name} restarts again and again")
     return progress._replace(suspects=frozenset(suspects), own_restarts=own_restarts), None
 
 
-def _after(verdict: Verdict, progress: Progress, look: Look, facts: MemberFacts) -> Step:
+def _after(
+    verdict: UnitVerdict, progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts
+) -> StartStep:
     """Plan a restart in place, if one is left and may help. Otherwise end the term."""
     unit = verdict.unit
-    if verdict.ending is Ending.TAKEN_ALONG:
-        return _judge(progress.marked(unit, Stage.DUE, facts.now_s), look, facts)
-    if verdict.ending is not Ending.CRASHED:
-        return Step(progress, end=verdict)
+    if verdict.ending is UnitEnding.TAKEN_ALONG:
+        return _judge(progress.marked(unit, Stage.DUE, facts.now_s), snapshot, facts)
+    if verdict.ending is not UnitEnding.CRASHED:
+        return StartStep(progress, end=verdict)
     count = facts.restarts.get(unit, 0)
-    limit = look.definition.restarts or 0
+    limit = snapshot.definition.restarts or 0
     if count >= limit:
-        return Step(progress, end=_with_count(verdict, count))
+        return StartStep(progress, end=_with_count(verdict, count))
     warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
-    wish = Wish(Duty.RUN, crashed=unit, looks_again=True)
+    wish = MemberWish(Duty.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
-        leaders = [leader for leader in progress.marks if is_up(look.states[leader])]
-        missing = [start for leader in leaders for start in _missing_followers(leader, look)]
-        return Step(progress, wish._replace(starts=tuple(missing)), warning=warning)
-    stage = Stage.CRASHED if look.has_crashed(unit) else Stage.DUE
-    return Step(progress.marked(unit, stage, facts.now_s), wish, warning=warning)
+        leaders = [leader for leader in progress.marks if is_up(snapshot.states[leader])]
+        missing = [start for leader in leaders for start in _missing_followers(leader, snapshot)]
+        return StartStep(progress, wish._replace(starts=tuple(missing)), warning=warning)
+    stage = Stage.CRASHED if snapshot.has_crashed(unit) else Stage.DUE
+    return StartStep(progress.marked(unit, stage, facts.now_s), wish, warning=warning)
 
 
-def _with_count(verdict: Verdict, count: int) -> Verdict:
+def _with_count(verdict: UnitVerdict, count: int) -> UnitVerdict:
     if not count:
         return verdict
     restarts = "1 restart" if count == 1 else f"{count} restarts"
     return verdict._replace(why=f"{verdict.why}, after {restarts} in ten minutes")
 
 
-def _start_next(progress: Progress, look: Look, facts: MemberFacts) -> Step:
+def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Start the first unit that is not up, unless it is busy."""
     for unit, mark in progress.marks.items():
-        state = look.states[unit]
+        state = snapshot.states[unit]
         if mark.stage is Stage.STARTED:
             if is_up(state):
                 continue
-        elif look.has_crashed(unit) and facts.cleared != unit:
-            return Step(progress, Wish(Duty.RUN, remains=unit))
-        elif look.has_crashed(unit) or (is_down(state) and not look.services_below(unit)):
-            # Any start after the one that the look shows will do, since a socket or a person may be quicker.
+        elif snapshot.has_crashed(unit) and facts.cleared != unit:
+            return StartStep(progress, MemberWish(Duty.RUN, remains=unit))
+        elif snapshot.has_crashed(unit) or (is_down(state) and not snapshot.services_below(unit)):
+            # Any start after the one in the snapshot will do, since a socket or a person may be quicker.
             seen_s = max(time_of(state, event) for event in ("Condition", "ActiveEnter", "InactiveEnter"))
-            return _starting(progress, _start_of(unit, look), seen_s + _INSTANT_S)
+            return _starting(progress, _start_of(unit, snapshot), seen_s + _INSTANT_S)
         break
-    return Step(progress)
+    return StartStep(progress)
 
 
 # Under a pin
 
 
-def next_pinned_step(progress: Progress, look: Look, now_s: float) -> Step:
+def next_pinned_step(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:
     """Complete a person's start that systemd cannot. A unit is STARTED only while polity's own job lasts."""
     for unit, mark in progress.marks.items():
-        state = look.states[unit]
+        state = snapshot.states[unit]
         if mark.stage not in (Stage.DUE, Stage.WANTED) and not state["Job"]:
             progress = progress.marked(unit, Stage.DUE, max(mark.since_s, time_of(state, "Condition")))
-    step = _start_wanted(progress, look, now_s)
+    step = _start_wanted(progress, snapshot, now_s)
     for unit in progress.with_stage(Stage.DUE):
         if not step.wish.starts:
-            step = _complete_start(unit, step.progress, look, now_s)
-    return _with_turns(step, look)
+            step = _complete_start(unit, step.progress, snapshot, now_s)
+    return _with_turns(step, snapshot)
 
 
-def _start_wanted(progress: Progress, look: Look, now_s: float) -> Step:
+def _start_wanted(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:
     """Start the next layer of the disk. After one that has failed, the others are left to a person."""
-    units = look.definition.units
+    units = snapshot.definition.units
     for unit in progress.with_stage(Stage.WANTED):
-        earlier = [look.states[name] for name in units[: units.index(unit)]]
+        earlier = [snapshot.states[name] for name in units[: units.index(unit)]]
         if any(state["Job"] for state in earlier):
             break
-        if all(map(is_running, earlier)) and is_down(look.states[unit]) and not look.services_below(unit):
+        if (
+            all(map(is_running, earlier))
+            and is_down(snapshot.states[unit])
+            and not snapshot.services_below(unit)
+        ):
             return _starting(progress, Start(unit), now_s)
         progress = progress.marked(unit, Stage.DUE, progress.marks[unit].since_s)
-    return Step(progress)
+    return StartStep(progress)
 
 
-def _complete_start(unit: str, progress: Progress, look: Look, now_s: float) -> Step:
-    state = look.states[unit]
-    if awaits_restart(state) and look.jobs.get(unit) == "start":  # it would wait for RestartSec=
-        return Step(progress, Wish(Duty.RUN, starts=(Start(unit, (*_RESTART, "--job-mode=fail")),)))
+def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:
+    state = snapshot.states[unit]
+    if awaits_restart(state) and snapshot.jobs.get(unit) == "start":  # it would wait for RestartSec=
+        return StartStep(
+            progress, MemberWish(Duty.RUN, starts=(Start(unit, (*_RESTART, "--job-mode=fail")),))
+        )
     asked_s = time_of(state, "Condition")
     was_skipped = is_down(state) and not state["Job"] and state["ConditionResult"] == "no"
     if not was_skipped or asked_s <= progress.marks[unit].since_s:
-        return Step(progress)
-    units = look.definition.units
-    mounts = look.definition.mounts_before(unit)
+        return StartStep(progress)
+    units = snapshot.definition.units
+    mounts = snapshot.definition.mounts_before(unit)
     for needed in units[: units.index(mounts[-1]) + 1] if mounts else ():
-        other = look.states[needed]
+        other = snapshot.states[needed]
         # systemd orders the service after the last mount, and a person can cancel a start that is queued.
         if is_up(other) or (needed == mounts[-1] and other["ActiveState"] == "activating"):
             continue
         if other["Job"]:
-            return Step(progress)
+            return StartStep(progress)
         has_had_its_try = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
-        if has_had_its_try or look.services_below(needed) or look.has_trigger(unit):
+        if has_had_its_try or snapshot.services_below(needed) or snapshot.has_trigger(unit):
             warning = f"{unit} does not start, because {needed} is not up"
-            return Step(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
-        return _starting(progress, _start_of(needed, look), now_s)
+            return StartStep(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
+        return _starting(progress, _start_of(needed, snapshot), now_s)
     return _starting(progress, Start(unit), now_s)

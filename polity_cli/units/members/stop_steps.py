@@ -20,7 +20,7 @@ LONGEST_RETRY_S = 5.0
 """A blocked role goes on soon after a repair."""
 
 
-class Attempt(NamedTuple):
+class StopAttempt(NamedTuple):
     task: Future[object]
     number: int
     retry_at_s: float
@@ -38,7 +38,7 @@ class StopSteps:
         self.is_hurried = False
         self.is_killed = False
         self.is_forgiven = False
-        self.attempts: dict[tuple[str, str], Attempt] = {}
+        self.attempts: dict[tuple[str, str], StopAttempt] = {}
         """The latest, by unit and action."""
         self.debts: dict[str, stop_commands.Debt] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
@@ -69,5 +69,5 @@ class StopSteps:
         task = run_in_thread(f"polity {action}", work)
         task.add_done_callback(self._on_done)
         retry_at_s = monotonic() + backoff_s(number, _FIRST_RETRY_S, LONGEST_RETRY_S)
-        self.attempts[name, action] = Attempt(task, number, retry_at_s)
+        self.attempts[name, action] = StopAttempt(task, number, retry_at_s)
         return task

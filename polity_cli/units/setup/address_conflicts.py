@@ -22,7 +22,7 @@ _MOST_REPORTED = 64
 """A report cuts a longer list of members short."""
 
 
-class _Holder(NamedTuple):
+class _OtherHolder(NamedTuple):
     """Another node that has the role's work. `members` is None if its report does not tell."""
 
     ip: IP | None
@@ -80,7 +80,7 @@ def _check_card(session: Session, role: str, card: int, addresses: list[Address]
         raise conflict
 
 
-def _find_conflict(card: int, addresses: list[Address], holder: _Holder | None) -> BadInput | None:
+def _find_conflict(card: int, addresses: list[Address], holder: _OtherHolder | None) -> BadInput | None:
     own_ips = [
         own.address.ip for own in Cards(addresses).own if own.card == card and own.address.version == 4
     ]
@@ -105,14 +105,14 @@ def _find_conflict(card: int, addresses: list[Address], holder: _Holder | None) 
     return None
 
 
-def _other_holder(session: Session, role: str, deadline: Deadline) -> _Holder | None:
+def _other_holder(session: Session, role: str, deadline: Deadline) -> _OtherHolder | None:
     node = session.tenure_of(lock_of(role), deadline=deadline).holder
     if node is None or node == session.node:
         return None
     report = read_reports(session, [node], roles=[role], fresh_s=None, deadline=deadline).get(node)
     members = report.work[0].members if report is not None and report.work else ()
     is_whole = 0 < len(members) < _MOST_REPORTED
-    return _Holder(_node_ips(session).get(node), members if is_whole else None)
+    return _OtherHolder(_node_ips(session).get(node), members if is_whole else None)
 
 
 def _node_ips(session: Session) -> dict[str, IP]:

@@ -30,7 +30,7 @@ from polity_cli.units.setup import address_conflicts, disk_fence, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
 
-_LOOK_S = 0.1
+_POLL_S = 0.1
 
 
 def check_line(definition: Definition, lease_s: int, seats: int) -> None:
@@ -259,7 +259,7 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
         is_elsewhere = tenure.is_leased and tenure.holder != session.node
         if not is_elsewhere or session.tenure_of(lock_of(role)).holder:
             return
-        if not patience.left_s() or interruption.wait(_LOOK_S):
+        if not patience.left_s() or interruption.wait(_POLL_S):
             raise Unfit(
                 f"{tenure.holder} runs {role} without checking its stops, by `polity run` or an earlier "
                 "version",

@@ -11,7 +11,7 @@ from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.setup.plan import Plan, Way
+from polity_cli.units.setup.plan import TiePlan, Way
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.tie import Line, Tie
 
@@ -21,7 +21,7 @@ _CANNOT_RUN = re.compile(r"the check ended with 12[67]\b")
 _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
-def is_due(tie: Tie, line: Line, plan: Plan) -> bool:
+def is_due(tie: Tie, line: Line, plan: TiePlan) -> bool:
     """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
     if line.value("health-cmd") is None:
         return False
@@ -34,7 +34,7 @@ def is_due(tie: Tie, line: Line, plan: Plan) -> bool:
     return all(unit["ActiveState"] in ("active", "reloading") for unit in units)
 
 
-def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: Plan) -> list[str]:
+def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: TiePlan) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
     The check may ask a member that is yet to start. An adoption, or a line with a start period for that

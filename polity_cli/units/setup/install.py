@@ -7,19 +7,19 @@ from polity_cli.errors import Unfit
 from polity_cli.run import reasons
 from polity_cli.system import needrestart, systemd
 from polity_cli.system.clock import Deadline
-from polity_cli.system.unit_files import Changes, apply, read
+from polity_cli.system.unit_files import FileChanges, apply, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.members.members import Members
 from polity_cli.units.setup import reloading, stopping, uninstall
-from polity_cli.units.setup.plan import Plan, Way
+from polity_cli.units.setup.plan import TiePlan, Way
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor import adoption, control
 from polity_cli.units.supervisor.control import Verb
 from polity_cli.units.tie import Tie
 
 
-def add(tie: Tie, definition: Definition, changes: Changes, plan: Plan) -> None:
+def add(tie: Tie, definition: Definition, changes: FileChanges, plan: TiePlan) -> None:
     """Tie the members, and stand by. Raises Pinned, Unfit."""
     needrestart.exempt_units()
     undo = _undoing(changes)
@@ -40,10 +40,10 @@ def add(tie: Tie, definition: Definition, changes: Changes, plan: Plan) -> None:
         systemd.systemctl("start", "--", tie.supervisor)
 
 
-def _undoing(changes: Changes) -> Changes:
+def _undoing(changes: FileChanges) -> FileChanges:
     """Return what would bring the files back to their present state, after these changes."""
     present = {path: read(path) for path in changes.paths if os.path.exists(path)}
-    return Changes(present, [path for path in changes.written if path not in present])
+    return FileChanges(present, [path for path in changes.written if path not in present])
 
 
 def _prepare_start(tie: Tie, definition: Definition) -> None:
@@ -54,9 +54,11 @@ def _prepare_start(tie: Tie, definition: Definition) -> None:
     stopping.clear_runtime_files(tie)
 
 
-def _start_adopter(tie: Tie, definition: Definition, changes: Changes) -> None:
+def _start_adopter(tie: Tie, definition: Definition, changes: FileChanges) -> None:
     """Start the supervisor before any drop-in: systemd stops a service that is bound to an inactive unit."""
-    own = Changes({path: text for path, text in changes.written.items() if not path.endswith(".conf")}, [])
+    own = FileChanges(
+        {path: text for path, text in changes.written.items() if not path.endswith(".conf")}, []
+    )
     undo = _undoing(own)
     stopping.clear_runtime_files(tie)
     adoption.request(tie)
@@ -87,7 +89,7 @@ def _forget_failures(tie: Tie, definition: Definition) -> None:
             systemd.systemctl("reset-failed", "--", name)
 
 
-def _reload(tie: Tie, definition: Definition, plan: Plan, undo: Changes) -> None:
+def _reload(tie: Tie, definition: Definition, plan: TiePlan, undo: FileChanges) -> None:
     """Have the supervisor take up the written line. If it refuses, put the earlier files back."""
     earlier_line = state_of(tie).line
     try:

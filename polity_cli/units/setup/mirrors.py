@@ -15,7 +15,7 @@ from polity_cli.units.storage.mirror import drbd, marks, rules
 from polity_cli.units.storage.mirror.marks import Copy, Mark
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
-from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.mirrors import has_mirror
 from polity_cli.wire.report import WorkReport
 
@@ -23,7 +23,7 @@ from polity_cli.wire.report import WorkReport
 def resource_of(definition: Definition) -> Resource | None:
     """Return the resource that a line guards with --fence disk, if there is one. Raises Unfit."""
     storage = registry.storage_of(definition) if definition.fence == Fence.DISK else None
-    return storage.resource() if isinstance(storage, Mirror) else None
+    return storage.resource() if isinstance(storage, MirrorStorage) else None
 
 
 def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkReport]]) -> None:

@@ -14,22 +14,22 @@ from polity_cli.units.setup.supervisor_state import look_at
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.tie import Tie
 
-_LOOK_S = 0.1
-"""How often to look whether the node has won the role or stands by. Each look costs a process."""
+_POLL_S = 0.1
+"""How often to look whether the node has won the role or stands by. Each poll costs a process."""
 
 
-class Outcome(StrEnum):
+class AddOutcome(StrEnum):
     RUNNING = "running"
     STANDING_BY = "standing_by"
     WAITING = "waiting"
 
 
-class Result(NamedTuple):
-    outcome: Outcome
+class AddResult(NamedTuple):
+    outcome: AddOutcome
     text: str
 
 
-def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop) -> Result:
+def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop) -> AddResult:
     """Wait until the members run, or the node stands by. Raises Unfit if neither will happen."""
     names = [tie.supervisor, *definition.units]
     tied = f"{definition.text} is tied to {definition.role}"
@@ -40,27 +40,29 @@ def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadlin
         if supervisor := look_at(tie):
             record = supervisor.record
             if supervisor.holds and _are_all_here(definition):
-                return Result(Outcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}")
+                return AddResult(
+                    AddOutcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}"
+                )
             if (has_held and not supervisor.holds) or not supervisor.is_active:
                 raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
             if record.mode is Mode.STANDING_BY and record.is_waiting:
-                return Result(Outcome.STANDING_BY, f"{node} is {record.text}")
+                return AddResult(AddOutcome.STANDING_BY, f"{node} is {record.text}")
             if record.mode is Mode.STOPPED and definition.services:
                 start = shell_line(["systemctl", "start", definition.services[-1]])
-                return Result(
-                    Outcome.WAITING, f"{tied}, but was stopped on {node}. To stand by, run `{start}`"
+                return AddResult(
+                    AddOutcome.WAITING, f"{tied}, but was stopped on {node}. To stand by, run `{start}`"
                 )
             if record.mode is Mode.UNFIT:
                 hint = "the node stands by as soon as that is corrected"
                 raise Unfit(f"{tied}, but {node} {record.text}", hint=hint)
             if record.text and not supervisor.holds:
                 why = f"does not run yet; polity says: {record.text}"
-            if record.left and not record.is_unchecked:  # a first look may only be slow
+            if record.left and not record.is_unchecked:  # a first poll may only be slow
                 break
             has_held = supervisor.holds
-        if not deadline.left_s() or stop.wait(_LOOK_S):
+        if not deadline.left_s() or stop.wait(_POLL_S):
             break
-    return Result(Outcome.WAITING, f"{tied}, and {why}. {journal} shows the progress")
+    return AddResult(AddOutcome.WAITING, f"{tied}, and {why}. {journal} shows the progress")
 
 
 def _are_all_here(definition: Definition) -> bool:

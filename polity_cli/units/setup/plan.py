@@ -23,7 +23,7 @@ class Way(Enum):
     RENEW = "stop the supervisor with its members, and start another"
 
 
-class Plan(NamedTuple):
+class TiePlan(NamedTuple):
     """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
 
     way: Way
@@ -41,7 +41,7 @@ class Plan(NamedTuple):
 
 def plan_for(
     tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]
-) -> Plan:
+) -> TiePlan:
     """Choose the way that stops the least. Raises PolityError."""
     line = Line.of(command)
     running = _running(line.values("ip"), states)
@@ -51,12 +51,12 @@ def plan_for(
     if line_change.new_identity(supervisor.line, line) or line_change.restart_cause(supervisor.line, line):
         supervisor.check_unpinned()
     if not running:
-        return Plan(Way.START, running)
+        return TiePlan(Way.START, running)
     is_whole = not any(map(is_down, states.values()))
     if layout.drop_ins_of(tie) and not is_whole:
-        return Plan(Way.START, running, "an earlier supervisor has left it behind")
+        return TiePlan(Way.START, running, "an earlier supervisor has left it behind")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
-    return Plan(Way.START if cause else Way.ADOPT, running, cause)
+    return TiePlan(Way.START if cause else Way.ADOPT, running, cause)
 
 
 def runs_unguarded(tie: Tie, definition: Definition) -> bool:
@@ -71,10 +71,10 @@ def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]
     return present + [unit for unit, state in states.items() if not is_down(state)]
 
 
-def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> Plan:
+def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> TiePlan:
     old = supervisor.line
     if old == line == Line.of(tie.command()):
-        return Plan(Way.KEEP, running, holds=supervisor.holds)
+        return TiePlan(Way.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
     if cause := _why_renew(supervisor, line):
         way = Way.RENEW
@@ -83,7 +83,7 @@ def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Seq
         cause = line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
     if cause:
         supervisor.check_unpinned()
-    return Plan(way, running, cause, supervisor.holds)
+    return TiePlan(way, running, cause, supervisor.holds)
 
 
 def _why_renew(supervisor: SupervisorState, new: Line) -> str:

@@ -20,7 +20,7 @@ LIMIT_S = 180.0
 """A new line may need a restart, and systemd gives a stop 90 s by default."""
 
 
-class Result(StrEnum):
+class ReloadResult(StrEnum):
     REPLACED = "replaced"
     NOT_RUNNING = "not_running"
     TOO_OLD = "too_old"
@@ -29,7 +29,7 @@ class Result(StrEnum):
 
 class Reloaded(NamedTuple):
     tie: Tie
-    result: Result
+    result: ReloadResult
     why: str = ""
 
 
@@ -45,7 +45,7 @@ def reload_all() -> Iterator[Reloaded]:
                 _refresh_files(tie)
                 yield _reload(tie, may_restart_idle=True)
             except (BadInput, Unfit) as error:
-                yield Reloaded(tie, Result.FAILED, str(error))
+                yield Reloaded(tie, ReloadResult.FAILED, str(error))
 
 
 def tie_named(name: str) -> Tie:
@@ -90,18 +90,18 @@ def _why_work_would_stop(tie: Tie, supervisor: SupervisorState) -> str:
 def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
     supervisor = state_of(tie)
     if not supervisor.is_active:
-        return Reloaded(tie, Result.NOT_RUNNING)
+        return Reloaded(tie, ReloadResult.NOT_RUNNING)
     if supervisor.left:
-        return Reloaded(tie, Result.FAILED, f"it is blocked: {supervisor.left}")
+        return Reloaded(tie, ReloadResult.FAILED, f"it is blocked: {supervisor.left}")
     if cause := _why_work_would_stop(tie, supervisor):
         why = f"a `polity service add` has not finished, and needs a restart, because {cause}. Repeat it"
-        return Reloaded(tie, Result.FAILED, why)
+        return Reloaded(tie, ReloadResult.FAILED, why)
     if supervisor.takes_orders:
         error = _replace(tie)
-        return Reloaded(tie, Result.FAILED if error else Result.REPLACED, error)
+        return Reloaded(tie, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):
-        return Reloaded(tie, Result.TOO_OLD, "its version cannot replace itself")
+        return Reloaded(tie, ReloadResult.TOO_OLD, "its version cannot replace itself")
     systemd.systemctl("restart", "--", tie.supervisor)
     if not state_of(tie).is_active:
-        return Reloaded(tie, Result.FAILED, "it does not start again")
-    return Reloaded(tie, Result.REPLACED)
+        return Reloaded(tie, ReloadResult.FAILED, "it does not start again")
+    return Reloaded(tie, ReloadResult.REPLACED)

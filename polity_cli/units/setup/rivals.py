@@ -17,7 +17,7 @@ from polity_cli.units.members import disks
 from polity_cli.units.setup import mirrors
 from polity_cli.units.tie import Tie
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
-from polity_cli.wire.ties import Findings, Holdings, Match, Overlap, ties_by_role
+from polity_cli.wire.ties import Findings, Match, Overlap, RoleResources, ties_by_role
 
 
 def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline) -> list[str]:
@@ -129,11 +129,11 @@ def check_members(
 ) -> Iterator[str]:
     """Raise BadInput if another role has a member of `own` that is not `known` here. Yields warnings."""
     partners = ties.get(own.role, {})
-    holdings = Holdings.of([own, *partners.values()])
+    holdings = RoleResources.of([own, *partners.values()])
     for role, works in ties.items():
         if role == own.role:
             continue
-        theirs = Holdings.of(works.values())
+        theirs = RoleResources.of(works.values())
         logger.debug("comparing %s with %s of the role %s", holdings, theirs, role)
         for overlap in holdings.overlaps(theirs):
             verb = "has" if overlap.match is Match.SAME else "may have"

@@ -26,8 +26,8 @@ from polity_cli.wire.report import HUNG_S
 _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
 _START_S = 60.0
 """Even on an emulated machine, Python has started by then."""
-_LOOK_S = 0.1
-"""Each look costs a process."""
+_POLL_S = 0.1
+"""Each poll costs a process."""
 
 
 class SupervisorState(NamedTuple):
@@ -91,7 +91,7 @@ def state_of(tie: Tie, limit_s: float = _START_S) -> SupervisorState:
                 f"{tie.supervisor} does not answer",
                 hint=f"see `systemctl status {shell_word(tie.supervisor)}`, and run this command again",
             )
-        sleep(_LOOK_S)
+        sleep(_POLL_S)
     return state
 
 

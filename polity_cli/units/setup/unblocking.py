@@ -16,7 +16,7 @@ from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.tie import Tie, tie_of_role
 
 
-class Block(NamedTuple):
+class BlockedWork(NamedTuple):
     """The work may still be on `node`. The voters' `lock` says so, or the supervisor of this node's `tie`."""
 
     node: str | None
@@ -24,14 +24,14 @@ class Block(NamedTuple):
     tie: Tie | None
 
 
-def find(session: Session, role: str, deadline: Deadline) -> Block:
+def find(session: Session, role: str, deadline: Deadline) -> BlockedWork:
     """Return what blocks a role or a seat. Raises PolityError."""
     lock = work_lock.blocking(session, role, deadline)
     is_elsewhere = lock is not None and lock.holder != session.node
     tie = None if is_elsewhere else _blocked_tie(split_seat(role)[0])
     if lock is not None:
-        return Block(lock.holder, lock, tie)
-    return Block(session.node if tie else None, None, tie)
+        return BlockedWork(lock.holder, lock, tie)
+    return BlockedWork(session.node if tie else None, None, tie)
 
 
 def _blocked_tie(role: str) -> Tie | None:
@@ -50,7 +50,7 @@ def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
         raise OutcomeUnknown(f"{role} may not be back in its pause, and stays blocked", hint="run this again")
 
 
-def _free_lock(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
+def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
     """Follow the lock through later terms on the same node, such as that of an `unpin` at the same time."""
     lock = block.lock
     while lock is not None and lock.holder == block.node:
@@ -62,7 +62,7 @@ def _free_lock(session: Session, role: str, block: Block, deadline: Deadline) ->
     return False
 
 
-def lift(session: Session, role: str, block: Block, deadline: Deadline) -> bool:
+def lift(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
     """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
     is_done = _free_lock(session, role, block, deadline)
     if block.tie is None or block.node != session.node:

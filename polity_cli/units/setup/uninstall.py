@@ -18,7 +18,7 @@ from polity_cli.run import pins, reasons, work_lock
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
-from polity_cli.system.unit_files import Changes, apply, command_line, read, words_of
+from polity_cli.system.unit_files import FileChanges, apply, command_line, read, words_of
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.members.members import Members
@@ -120,7 +120,7 @@ def remove(target: Target, *, keeps_running: bool) -> None:
     elif has_file:
         stopping.stop_supervisor(tie, reasons.REMOVED)
     if has_file:
-        apply(Changes({tie.tombstone: command_line(tie.command())}, []))
+        apply(FileChanges({tie.tombstone: command_line(tie.command())}, []))
     _delete(tie)
     if not (keeps_running or has_file) and (left := stopping.end_members(Members(tie, target.definition))):
         raise blocked_error(left)
@@ -148,7 +148,7 @@ def _delete(tie: Tie) -> None:
     untie(tie, layout.plan(tie, {}))
 
 
-def untie(tie: Tie, changes: Changes) -> None:
+def untie(tie: Tie, changes: FileChanges) -> None:
     """Delete the files before the supervisor's end, which then takes no member along. Raises Unfit."""
     apply(changes)
     systemd.systemctl("daemon-reload")
@@ -182,7 +182,7 @@ def free_locks(target: Target) -> bool:
 def delete_tombstone(tie: Tie) -> None:
     """Raises Unfit."""
     if os.path.exists(tie.tombstone):
-        apply(Changes({}, [tie.tombstone]))
+        apply(FileChanges({}, [tie.tombstone]))
 
 
 def settle(tie: Tie, definition: Definition) -> None:

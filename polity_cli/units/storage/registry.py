@@ -5,7 +5,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks
 from polity_cli.units.storage.interface import Storage
 from polity_cli.units.storage.mirror import resources
-from polity_cli.units.storage.mirror.storage import Mirror
+from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.units.storage.shared import SharedDisks
 
 
@@ -14,4 +14,4 @@ def storage_of(definition: Definition) -> Storage:
     mirrored: set[str] = set()
     for state in systemd.show(definition.mounts, ["What"]):
         mirrored.update(resources.devices_below(disks.path_of(state["What"])))
-    return Mirror(definition, sorted(mirrored)) if mirrored else SharedDisks(definition)
+    return MirrorStorage(definition, sorted(mirrored)) if mirrored else SharedDisks(definition)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from polity_cli.consensus.names import composed
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.units.storage.interface import Access
-from polity_cli.units.storage.scsi import Conflict, Disk, Reservation
+from polity_cli.units.storage.scsi import Conflict, Reservation, ScsiDisk
 
 _ROUNDS = 5
 """Each deposed node that wakes during a round may cost another."""
@@ -63,7 +63,7 @@ def _digest(name: str) -> int:
     return int.from_bytes(hashlib.sha256(composed(name).encode()).digest()[:3])
 
 
-def reservation_of_role(disk: Disk, key: Key) -> Reservation | None:
+def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
     """Read the reservation. Raises Taken if the work lock of this role says nothing about its holder."""
     found = disk.reservation()
     if found is not None and not key.shares_role(found):
@@ -74,7 +74,7 @@ def reservation_of_role(disk: Disk, key: Key) -> Reservation | None:
     return found
 
 
-def reservation_of_node(disk: Disk, key: Key) -> Reservation | None:
+def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
     """Read the reservation. Raises Taken if another node may have written under this node's mount."""
     found = reservation_of_role(disk, key)
     if found is not None and not key.shares_node(found):
@@ -82,7 +82,7 @@ def reservation_of_node(disk: Disk, key: Key) -> Reservation | None:
     return found
 
 
-def take(disk: Disk, key: Key, access: Access) -> None:
+def take(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Take a disk of which nothing is in use on this node. Raises PolityError."""
     reservation_of_role(disk, key)
     try:
@@ -93,13 +93,13 @@ def take(disk: Disk, key: Key, access: Access) -> None:
         raise
 
 
-def is_held(disk: Disk, key: Key) -> bool:
+def is_held(disk: ScsiDisk, key: Key) -> bool:
     """Return whether this node, and no other, can write. Raises Taken, Unfit."""
     found = reservation_of_node(disk, key)
     return found is not None and disk.keys() == {found.key} and disk.is_registered(found.key)
 
 
-def take_in_use(disk: Disk, key: Key, access: Access) -> None:
+def take_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Take a disk under a mount that has had the work lock all along. Raises PolityError."""
     if found := reservation_of_node(disk, key):
         key = Key.decode(found.key)  # a pin gives the lock new terms
@@ -112,14 +112,14 @@ def take_in_use(disk: Disk, key: Key, access: Access) -> None:
         raise
 
 
-def register_in_use(disk: Disk, key: Key, access: Access) -> None:
+def register_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
     access.confirm()
     reservation_of_node(disk, key)
     disk.register(key.number)
     reservation_of_node(disk, key)
 
 
-def shut_out_others(disk: Disk, key: Key, access: Access) -> None:
+def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Take steps 2 to 5."""
     for _ in range(_ROUNDS):
         others = confirmed_rivals(disk, key, access)
@@ -136,18 +136,18 @@ def shut_out_others(disk: Disk, key: Key, access: Access) -> None:
     )
 
 
-def confirmed_rivals(disk: Disk, key: Key, access: Access) -> set[int]:
+def confirmed_rivals(disk: ScsiDisk, key: Key, access: Access) -> set[int]:
     others = disk.keys() - {key.number}
     access.confirm()
     return others
 
 
-def is_exclusive(disk: Disk, key: Key) -> bool:
+def is_exclusive(disk: ScsiDisk, key: Key) -> bool:
     """The keys come last: a node that registers later sees this reservation, and withdraws."""
     return disk.reservation() == Reservation(key.number, has_own_type=True) and disk.keys() == {key.number}
 
 
-def withdraw(disk: Disk, key: Key) -> None:
+def withdraw(disk: ScsiDisk, key: Key) -> None:
     """Remove this node's key, unless the reservation would go with it, and open the disk to all."""
     with suppress(Unfit):  # the holder's next check removes the key
         found = disk.reservation()

@@ -49,7 +49,7 @@ class Reservation(NamedTuple):
     """Whether it has the type that polity uses."""
 
 
-class Disk:
+class ScsiDisk:
     """A disk with one path."""
 
     def __init__(self, name: str) -> None:
@@ -94,7 +94,7 @@ class Disk:
         return None
 
     def register(self, key: int) -> None:
-        """Give each path this key, and so the right to write, whoever has the reservation."""
+        """Give each path this key, and so the right to write, whichever node has the reservation."""
         self._send("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
 
     def is_registered(self, key: int) -> bool:
@@ -151,7 +151,7 @@ class Disk:
         return Unfit(f"sg_persist has an unknown answer for {self.path}: {output!r}", hint="report this")
 
 
-class MultipathDisk(Disk):
+class MultipathDisk(ScsiDisk):
     """multipathd registers a path that returns, before it uses that, but only if the disk lists the key."""
 
     def paths(self) -> list[str]:
@@ -185,7 +185,7 @@ class MultipathDisk(Disk):
         return done.stdout
 
 
-def disk_named(name: str) -> Disk:
+def disk_named(name: str) -> ScsiDisk:
     """Return the disk with this name of the kernel. Raises Unfit if it is no SCSI disk."""
     is_multipath = devices.is_multipath(name)
     parts = devices.parts_of(name) if is_multipath else [name]
@@ -194,7 +194,7 @@ def disk_named(name: str) -> Disk:
             f"--fence disk cannot reserve {devices.path_of(name)}, which is no SCSI disk",
             hint=f"attach the disk by iSCSI or as a SCSI LUN; or {devices.OTHER_FENCES}",
         )
-    return MultipathDisk(name) if is_multipath else Disk(name)
+    return MultipathDisk(name) if is_multipath else ScsiDisk(name)
 
 
 def refuses_writes(path: str) -> bool:

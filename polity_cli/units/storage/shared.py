@@ -14,7 +14,7 @@ from polity_cli.units.members.mounts import is_of_the_system, point_of
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.storage.reservations import Key, Taken
-from polity_cli.units.storage.scsi import Disk
+from polity_cli.units.storage.scsi import ScsiDisk
 from polity_cli.units.tie import Tie
 from polity_cli.wire.ties import Effect, Flaw
 
@@ -29,7 +29,7 @@ class SharedDisks(Storage):
         self._definition = definition
         self._role_key = Key.of(definition.role)
         self._sources: list[str] = []
-        self._disks: list[Disk] = []
+        self._disks: list[ScsiDisk] = []
         self._search_at_s = -inf
 
     # For commands and the inspection
@@ -89,11 +89,11 @@ class SharedDisks(Storage):
             disk.register(key.number)
             disk.clear(key.number)
 
-    def _is_reserved(self, disk: Disk) -> bool:
+    def _is_reserved(self, disk: ScsiDisk) -> bool:
         found = disk.reservation()
         return found is not None and self._role_key.shares_role(found)
 
-    def _other_uses(self, disks: list[Disk]) -> Iterator[Flaw]:
+    def _other_uses(self, disks: list[ScsiDisk]) -> Iterator[Flaw]:
         """Yield what else on this node would lose these disks whenever another node holds the role."""
         points = {point_of(unit) for unit in self._definition.mounts}
         own = {devices.kernel_name(source) for source in self._sources}
@@ -142,7 +142,7 @@ class SharedDisks(Storage):
             return Condition((Flaw(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
         return Condition(tuple(flaw for disk in lost for flaw in self._take_again(disk, access)))
 
-    def _take_again(self, disk: Disk, access: Access) -> Iterator[Flaw]:
+    def _take_again(self, disk: ScsiDisk, access: Access) -> Iterator[Flaw]:
         try:
             reservations.take_in_use(disk, self._key(access), access)
         except Taken:
@@ -156,7 +156,7 @@ class SharedDisks(Storage):
     def _key(self, access: Access) -> Key:
         return Key.of(self._definition.role, access.node, access.term)
 
-    def _search(self, *, is_mounted: bool = False) -> list[Disk]:
+    def _search(self, *, is_mounted: bool = False) -> list[ScsiDisk]:
         """Find the disks anew. An edit of fstab does not change what `is_mounted`."""
         self._search_at_s = -inf
         if not (is_mounted and self._sources):

@@ -21,9 +21,9 @@ from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State, is_down
-from polity_cli.system.unit_files import Changes, apply
+from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units.supervisor.rules.decision import RETRY_S
-from polity_cli.units.supervisor.rules.facts import AdoptionFacts, Lease
+from polity_cli.units.supervisor.rules.facts import AdoptionFacts, LeaseFacts
 from polity_cli.units.tie import Tie
 
 LIMIT_S = 30.0
@@ -40,14 +40,14 @@ class Adoption:
         self._patience = Deadline(LIMIT_S)
         self._facts = AdoptionFacts()
 
-    def facts(self, lock: Lease | None) -> AdoptionFacts:
+    def facts(self, lock: LeaseFacts | None) -> AdoptionFacts:
         """Return the result of the latest `check`. Once the lock is won, only its term counts."""
         if lock is None:
             return self._facts
         return AdoptionFacts(True, "" if self.has_run_alone(lock) else "another node has had the work lock")
 
     def check(self, client: Client, stop: Stop) -> None:
-        """Look for an obstacle, after a pause unless this is the first look. Lasting silence is one."""
+        """Look for an obstacle, after a pause unless this is the first poll. Lasting silence is one."""
         if self._facts.is_checked and stop.wait(RETRY_S):
             return
         why = "that has taken too long"
@@ -70,7 +70,7 @@ class Adoption:
         obstacles = [self._obstacle_of(session, seat) for seat in seats]
         return obstacles[0] if all(obstacles) else ""
 
-    def has_run_alone(self, lock: Lease) -> bool:
+    def has_run_alone(self, lock: LeaseFacts) -> bool:
         """Whether no other node has had this lock since it was seen to be free."""
         seen = self._free_locks.get(lock.name)
         if seen is None:
@@ -105,7 +105,7 @@ def gap_in(states: Mapping[str, State]) -> str:
 
 def request(tie: Tie) -> None:
     """Have the next supervisor adopt its members, even if this process ends before that. Raises Unfit."""
-    apply(Changes({_request_file(tie): ""}, []))
+    apply(FileChanges({_request_file(tie): ""}, []))
 
 
 def take_request(tie: Tie) -> bool:

@@ -10,12 +10,12 @@ from polity_cli.run.holder import Holder
 from polity_cli.run.process.checker import Checker
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Checking
 
 
 class Checks:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeParts) -> None:
         self.passed_s = -inf
         """See `Readiness`."""
         self._node = node

@@ -23,7 +23,7 @@ from polity_cli.system.threads import start_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import Inheritance
-from polity_cli.units.supervisor.orders import LetGo, Orders, Replace, StepDown
+from polity_cli.units.supervisor.orders import LetGo, OrderInbox, Replace, StepDown
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.tie import Line, Tie
@@ -49,7 +49,7 @@ class Control:
     """The supervisor's end. `line` is the one that it runs. The simulation replaces this class."""
 
     def __init__(self, tie: Tie, line: Line, notify_socket: str, inherited: Package | None) -> None:
-        self.orders = Orders()
+        self.orders = OrderInbox()
         self._tie = tie
         self._line = line
         self._notify_socket = notify_socket

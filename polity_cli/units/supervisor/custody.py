@@ -20,7 +20,7 @@ from polity_cli.units.fences.interface import Cover, Fencing
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.leases import lease_of
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import LockFacts
 
@@ -28,7 +28,7 @@ from polity_cli.units.supervisor.rules.facts import LockFacts
 class Custody:
     """Each method that returns a `Task` prepares one errand."""
 
-    def __init__(self, node: Node, double_mounts: DoubleMounts) -> None:
+    def __init__(self, node: NodeParts, double_mounts: DoubleMounts) -> None:
         self.renewals: Renewals | None = None
         self.has_killed = False
         """Whether the work got KILL since the lock was last given back."""

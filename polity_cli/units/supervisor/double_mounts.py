@@ -16,9 +16,9 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Fence
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
-from polity_cli.units.supervisor.rules.facts import Lease
+from polity_cli.units.supervisor.rules.facts import LeaseFacts
 
 _FENCES = (Fence.WATCHDOG, Fence.MANUAL)
 """They promise a single mount, but the storage does not enforce it."""
@@ -26,7 +26,7 @@ _RECENT_S = 30.0
 """Covers the stop of the layers below a mount, and a query. A needless check is the smaller harm."""
 
 
-def suspect_until_s(mounted_s: float, lock: Lease | None) -> float:
+def suspect_until_s(mounted_s: float, lock: LeaseFacts | None) -> float:
     """Return until when another node's lease shows a double mount of a disk last seen here at `mounted_s`."""
     if lock is None:
         return mounted_s + _RECENT_S
@@ -42,25 +42,25 @@ def suspect_until_s(mounted_s: float, lock: Lease | None) -> float:
 class DoubleMounts:
     """The methods wait for the voters. `lock` is the one under which the disk was mounted, if any."""
 
-    def __init__(self, node: Node, reporter: Reporter) -> None:
+    def __init__(self, node: NodeParts, reporter: Reporter) -> None:
         self._node = node
         self._reporter = reporter
         self._judged_s = -inf
         self._is_reported = False
 
-    def watch(self, lock: Lease | None, stop: Stop) -> None:
+    def watch(self, lock: LeaseFacts | None, stop: Stop) -> None:
         """Keep checking during a stop without a valid lock, which a busy mount may block for long."""
         self._check(lock, stop)
         while not stop.wait(RETRY_S):
             self._check(lock, stop)
 
-    def conclude(self, lock: Lease | None) -> None:
+    def conclude(self, lock: LeaseFacts | None) -> None:
         """Check once more after a stop. From then on, another node may rightly start at any time."""
         self._check(lock, Stop())
         self._judged_s = self._node.group.mounted_s
         self._is_reported = False
 
-    def _check(self, lock: Lease | None, stop: Stop) -> None:
+    def _check(self, lock: LeaseFacts | None, stop: Stop) -> None:
         node = self._node
         if self._is_reported or not self._is_suspect(lock):
             return
@@ -73,14 +73,14 @@ class DoubleMounts:
             self._reporter.describe(mounted_beside=other)
             self._is_reported = True
 
-    def _is_suspect(self, lock: Lease | None) -> bool:
+    def _is_suspect(self, lock: LeaseFacts | None) -> bool:
         mounted_s = self._node.group.mounted_s
         if self._node.definition.fence not in _FENCES or mounted_s <= self._judged_s:
             return False
         return boottime_s() < suspect_until_s(mounted_s, lock)
 
 
-def _other_node_at_work(session: Session, name: str, lock: Lease | None) -> str | None:
+def _other_node_at_work(session: Session, name: str, lock: LeaseFacts | None) -> str | None:
     """Go by the leases, because the winner of a lock records one only when it starts. Raises PolityError."""
     deadline = Deadline(QUERY_TIMEOUT_S)
     latest = max(session.leases(name, deadline=deadline), key=lambda lease: lease.term)

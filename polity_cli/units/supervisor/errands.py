@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Errand
 
 
@@ -17,17 +17,17 @@ class Task(NamedTuple):
     on_result: Callable[[Any], None] = lambda _: None
 
 
-class _Started(NamedTuple):
+class _StartedErrand(NamedTuple):
     task: Task
     stop: Stop
     result: Future[Any]
 
 
 class Errands:
-    def __init__(self, node: Node, task_of: Callable[[Errand], Task]) -> None:
+    def __init__(self, node: NodeParts, task_of: Callable[[Errand], Task]) -> None:
         self._node = node
         self._task_of = task_of
-        self._started: dict[Errand, _Started] = {}
+        self._started: dict[Errand, _StartedErrand] = {}
 
     @property
     def busy(self) -> tuple[Errand, ...]:
@@ -51,4 +51,4 @@ class Errands:
                 task = self._task_of(errand)
                 stop = Stop()
                 result = self._node.in_background(errand.name.lower(), partial(task.work, stop))
-                self._started[errand] = _Started(task, stop, result)
+                self._started[errand] = _StartedErrand(task, stop, result)

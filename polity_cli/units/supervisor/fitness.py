@@ -2,13 +2,13 @@
 
 from polity_cli.errors import Unfit
 from polity_cli.units.members.addresses import NoCard
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.facts import Trouble
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 
 
 class Fitness:
-    def __init__(self, node: Node, storage: StorageKeeper) -> None:
+    def __init__(self, node: NodeParts, storage: StorageKeeper) -> None:
         self.timeout_s = 0
         """Of the fence, as of the latest `check` that has succeeded."""
         self._node = node

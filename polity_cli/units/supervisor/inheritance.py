@@ -19,13 +19,13 @@ from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.members.starts import Mark
+from polity_cli.units.members.starts import StartMark
 from polity_cli.units.supervisor.orders import Replace
 from polity_cli.units.supervisor.rules import obedience
 from polity_cli.units.supervisor.rules.decision import Readiness
 
 
-class Tenancy(NamedTuple):
+class InheritedLease(NamedTuple):
     """A role or a work lock. `lease_ends_s` is by `boottime_s`."""
 
     name: str
@@ -33,11 +33,11 @@ class Tenancy(NamedTuple):
     lease_ends_s: float
 
     @staticmethod
-    def of(renewals: Renewals) -> "Tenancy":
-        return Tenancy(renewals.held.job.role, renewals.held.tenure, renewals.holder.lease_ends_s)
+    def of(renewals: Renewals) -> "InheritedLease":
+        return InheritedLease(renewals.held.job.role, renewals.held.tenure, renewals.holder.lease_ends_s)
 
 
-class Holding(NamedTuple):
+class InheritedRole(NamedTuple):
     """The role that the old program held. Without a `lock` the members are gone, and must start again.
 
     `work_term` is the term in which the members have started, and `timeout_s` that of the watchdog device.
@@ -47,17 +47,17 @@ class Holding(NamedTuple):
     seat: int
     electorate: Electorate
     run_lock: RunLock
-    role: Tenancy
-    lock: Tenancy | None = None
+    role: InheritedLease
+    lock: InheritedLease | None = None
     work_term: int = 0
     timeout_s: int = 0
     is_pinned: bool = False
     is_up: bool = False
-    marks: dict[str, Mark] | None = None
+    marks: dict[str, StartMark] | None = None
     readiness: Readiness | None = None
     """Version 0.2.0 hands over neither this nor `marks`."""
 
-    def held(self, tenancy: Tenancy, job: Job, client: Client) -> HeldRole:
+    def held(self, tenancy: InheritedLease, job: Job, client: Client) -> HeldRole:
         """Return the role or the lock under the bounds of the new `job`."""
         job = job._replace(role=tenancy.name, seat=self.seat)
         confirmed_s = as_confirmed_s(tenancy.lease_ends_s, job.bounds)
@@ -67,7 +67,7 @@ class Holding(NamedTuple):
 class Inheritance(NamedTuple):
     """`was_stopped` says that the node does not stand by, because a person has stopped a member."""
 
-    holding: Holding | None = None
+    holding: InheritedRole | None = None
     was_stopped: bool = False
 
 

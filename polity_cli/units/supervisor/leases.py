@@ -2,13 +2,13 @@
 
 from polity_cli.run.renewals import Renewals
 from polity_cli.system.clock import boottime_s
-from polity_cli.units.supervisor.rules.facts import Lease
+from polity_cli.units.supervisor.rules.facts import LeaseFacts
 
 
-def lease_of(renewals: Renewals) -> Lease:
+def lease_of(renewals: Renewals) -> LeaseFacts:
     held = renewals.held
     holder = renewals.holder
-    return Lease(
+    return LeaseFacts(
         name=held.job.role,
         seat=held.job.seat,
         tenure=held.tenure,

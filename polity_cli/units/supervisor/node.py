@@ -13,14 +13,14 @@ from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition, Fence
 from polity_cli.units.fences.interface import Fencing
-from polity_cli.units.guards.upkeep import Upkeep
+from polity_cli.units.guards.upkeep import TieInspector
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor.control import Control
 
 T = TypeVar("T")
 
 
-class Node(NamedTuple):
+class NodeParts(NamedTuple):
     """`notify` sends a state to systemd, and raises OSError."""
 
     job: Job
@@ -28,7 +28,7 @@ class Node(NamedTuple):
     client: Client
     load_settings: Callable[[], Settings]
     group: Group
-    upkeep: Upkeep
+    upkeep: TieInspector
     fences: Mapping[Fence, Fencing]
     control: Control
     waker: Waker

@@ -31,7 +31,7 @@ class StepDown:
 AnyOrder = Replace | LetGo | StepDown
 
 
-class Orders:
+class OrderInbox:
     """Holds one order at a time. `wake` tells the supervisor of it, and must not block."""
 
     def __init__(self) -> None:

@@ -16,12 +16,12 @@ from polity_cli.system.signals import StopSignal
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
-from polity_cli.units.guards.upkeep import Upkeep
+from polity_cli.units.guards.upkeep import TieInspector
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor import adoption, replacement
 from polity_cli.units.supervisor.control import Control
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.units.tie import Line, Tie
 from polity_cli.wire.report import described
@@ -48,13 +48,13 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
         waker = Waker()
-        node = Node(
+        node = NodeParts(
             job=job,
             definition=definition,
             client=client,
             load_settings=load_settings,
             group=Group(tie, definition, waker.wake),
-            upkeep=Upkeep(tie, definition),
+            upkeep=TieInspector(tie, definition),
             fences=fences_of(tie),
             control=Control(tie, line, notify_socket, package),
             waker=waker,

@@ -16,7 +16,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.errands import Task
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Showing
 from polity_cli.units.supervisor.rules.facts import Facts
@@ -28,7 +28,7 @@ _AT_WORK = (Mode.RUNNING, Mode.PINNED)
 
 
 class StatusPublisher:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeParts) -> None:
         definition = node.definition
         self.reporter = Reporter(node.client, node.job, definition.members, definition.fence_kind)
         self.reporter.describe(can_reload=True, can_pin_disk=True, version=__version__, options=node.options)

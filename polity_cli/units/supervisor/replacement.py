@@ -23,8 +23,8 @@ from polity_cli.run.run_locks import RunLock
 from polity_cli.system import processes
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.members.starts import Mark, Stage
-from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
+from polity_cli.units.members.starts import Stage, StartMark
+from polity_cli.units.supervisor.inheritance import Inheritance, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.rules.decision import Readiness
 from polity_cli.wire.electorate_codec import decode_record, encode_record
 
@@ -134,7 +134,7 @@ def decode(text: str) -> Package:
     return Package(inheritance, fields["addresses"], fields["caller"], fields["report"])
 
 
-def _fields_of(holding: Holding) -> dict[str, Any]:
+def _fields_of(holding: InheritedRole) -> dict[str, Any]:
     lock = holding.run_lock
     return holding._asdict() | {
         "electorate": encode_record(holding.electorate),
@@ -142,24 +142,24 @@ def _fields_of(holding: Holding) -> dict[str, Any]:
     }
 
 
-def _holding_of(fields: dict[str, Any]) -> Holding:
+def _holding_of(fields: dict[str, Any]) -> InheritedRole:
     """Undo `_fields_of`. The run lock is a file of this node, and `lock` is the cluster's work lock."""
     path, fd, *more = fields["run_lock"]
     run_lock = RunLock(path, fd)
     run_lock.node_socket, run_lock.runner_socket, run_lock.name, run_lock.is_lent = more
-    known = {name: value for name, value in fields.items() if name in Holding._fields}
+    known = {name: value for name, value in fields.items() if name in InheritedRole._fields}
     marks = fields.get("marks")
     readiness = fields.get("readiness")
-    return Holding(**known)._replace(
+    return InheritedRole(**known)._replace(
         electorate=decode_record(fields["electorate"]),
         run_lock=run_lock,
         role=_tenancy_of(fields["role"]),
         lock=fields["lock"] and _tenancy_of(fields["lock"]),
-        marks=marks and {unit: Mark(Stage(stage), since_s) for unit, (stage, since_s) in marks.items()},
+        marks=marks and {unit: StartMark(Stage(stage), since_s) for unit, (stage, since_s) in marks.items()},
         readiness=readiness and Readiness(*readiness),
     )
 
 
-def _tenancy_of(values: list[Any]) -> Tenancy:
+def _tenancy_of(values: list[Any]) -> InheritedLease:
     name, tenure, lease_ends_s = values
-    return Tenancy(name, Tenure(*tenure), lease_ends_s)
+    return InheritedLease(name, Tenure(*tenure), lease_ends_s)

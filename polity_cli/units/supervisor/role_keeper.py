@@ -19,9 +19,9 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.leases import lease_of
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
-from polity_cli.units.supervisor.rules.facts import RoleFacts
+from polity_cli.units.supervisor.rules.facts import OwnRoleFacts
 from polity_cli.units.supervisor.stop_limit import StopLimit
 from polity_cli.units.supervisor.tie_run import TieRun
 
@@ -31,7 +31,7 @@ _REASON = "its work is pinned here"
 class RoleKeeper:
     """Each method that returns a `Task` prepares one errand."""
 
-    def __init__(self, node: Node, new_run: Callable[[], TieRun]) -> None:
+    def __init__(self, node: NodeParts, new_run: Callable[[], TieRun]) -> None:
         self.renewals: Renewals | None = None
         self.work_term = 0
         """The term that the members know. Under a pin the role may move on to later terms."""
@@ -59,17 +59,17 @@ class RoleKeeper:
             "POLITY_SEAT": str(self.held.job.seat),
         }
 
-    def facts(self) -> RoleFacts:
+    def facts(self) -> OwnRoleFacts:
         """Take the latest answers, and return what follows from them."""
         run = self._run
         if run is None:
-            return RoleFacts()
+            return OwnRoleFacts()
         if self.renewals is None:
             is_waiting = bool(run.news and run.steps.why_waiting)
-            return RoleFacts(news=run.news, is_waiting=is_waiting, has_won=run.steps.held is not None)
+            return OwnRoleFacts(news=run.news, is_waiting=is_waiting, has_won=run.steps.held is not None)
         self.renewals.step()
         log_notices(self.renewals.holder)
-        return RoleFacts(
+        return OwnRoleFacts(
             lease=lease_of(self.renewals),
             has_won=True,
             unhealthy=self.renewals.holder.unhealthy,

@@ -30,7 +30,7 @@ class StopLimit:
             pause_s = self._held.job.bounds.check_s
 
     def _extend(self, stop: Stop) -> None:
-        """Renew the role's lease before the look, so that a run that comes after the look waits for it."""
+        """Renew the role's lease before the check, so that a run that comes after the check waits for it."""
         held = self._held
         role = held.job.role
         asked_s = boottime_s()

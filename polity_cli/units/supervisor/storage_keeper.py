@@ -19,7 +19,7 @@ from polity_cli.units.members.duty import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.supervisor.custody import Custody
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import Trouble
@@ -29,7 +29,7 @@ _HINT = "check the storage, and this node's connection to it"
 _HANGS = Flaw(Effect.DOUBTFUL, "the storage does not answer", _HINT)
 
 
-class _Duty(Enum):
+class _StorageDuty(Enum):
     LEAVE = auto()
     STAND_BY = auto()
     HOLD = auto()
@@ -37,32 +37,32 @@ class _Duty(Enum):
     RELEASE = auto()
 
 
-class _Result(NamedTuple):
+class _StorageResult(NamedTuple):
     is_done: bool = False
     """Whether the storage was taken, or released."""
     condition: Condition = Condition()
 
 
-class _Shift:
+class _StorageShift:
     """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
 
-    def __init__(self, duty: _Duty, *, is_adopted: bool = False) -> None:
+    def __init__(self, duty: _StorageDuty, *, is_adopted: bool = False) -> None:
         self.duty = duty
         self.is_adopted = is_adopted
         self.over = Stop()
         self.access: Access | None = None
-        self.result = _Result()
+        self.result = _StorageResult()
 
 
 class StorageKeeper:
     """Only `finish` waits. With another fence there is no thread, and nothing is ever in the way."""
 
-    def __init__(self, node: Node, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, custody: Custody) -> None:
         self._node = node
         self._custody = custody
         self._is_needed = node.definition.fence == Fence.DISK
         self._storage: Storage | None = None
-        self._shift = _Shift(_Duty.LEAVE)
+        self._shift = _StorageShift(_StorageDuty.LEAVE)
         self._thread: Future[None] | None = None
         self._called_s = inf
         """When the call began that is under way."""
@@ -75,20 +75,20 @@ class StorageKeeper:
 
     @property
     def is_taken(self) -> bool:
-        return not self._is_needed or (self._shift.duty is _Duty.HOLD and self._shift.result.is_done)
+        return not self._is_needed or (self._shift.duty is _StorageDuty.HOLD and self._shift.result.is_done)
 
     def condition(self) -> Condition:
         """Return what to report. A holder shows its trouble as a flaw, because a pin keeps it at work."""
         found = self._shift.result.condition
         flaw = _HANGS if self._hangs else found.unfit
-        if flaw is None or self._shift.duty is not _Duty.HOLD:
+        if flaw is None or self._shift.duty is not _StorageDuty.HOLD:
             return found
         return found._replace(flaws=(*found.flaws, flaw._replace(effect=Effect.DOUBTFUL)))
 
     def trouble(self) -> Trouble | None:
         """Return why the node cannot stand by, or cannot go on with its term. Any thread may call this."""
         shift = self._shift
-        holds = shift.duty is _Duty.HOLD
+        holds = shift.duty is _StorageDuty.HOLD
         flaw = shift.result.condition.unfit if holds else self._unfit
         is_at_work = holds and (shift.result.is_done or shift.is_adopted)
         if self._hangs and not is_at_work:
@@ -100,7 +100,7 @@ class StorageKeeper:
         """Return how far a stop has come, with the release of the storage as its last step."""
         self._are_members_gone = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
-        result = self._shift.result if self._shift.duty is _Duty.RELEASE else _Result()
+        result = self._shift.result if self._shift.duty is _StorageDuty.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
         if flaw := _HANGS if self._hangs else result.condition.unfit:
@@ -117,7 +117,7 @@ class StorageKeeper:
         """Give the thread the duty of this mode. Raises what has ended the thread."""
         if not self._is_needed:
             return
-        duty = _Duty.LEAVE if is_adopting else self._duty_in(mode)
+        duty = _StorageDuty.LEAVE if is_adopting else self._duty_in(mode)
         if duty is not self._shift.duty:
             self._begin_shift(duty)
         self._was_adopting = is_adopting
@@ -132,26 +132,26 @@ class StorageKeeper:
             with suppress(PolityError, OSError):
                 self._storage.prepare_shutdown()
 
-    def _duty_in(self, mode: Mode) -> _Duty:
+    def _duty_in(self, mode: Mode) -> _StorageDuty:
         if mode in (Mode.RUNNING, Mode.PINNED):
-            return _Duty.HOLD
+            return _StorageDuty.HOLD
         if mode in (Mode.STOPPING, Mode.BLOCKED):
-            return _Duty.RELEASE if self._are_members_gone else _Duty.ASSIST_STOP
+            return _StorageDuty.RELEASE if self._are_members_gone else _StorageDuty.ASSIST_STOP
         if mode in (Mode.LET_GO, Mode.ENDED, Mode.WITHDRAWING):
-            return _Duty.LEAVE
-        return _Duty.STAND_BY
+            return _StorageDuty.LEAVE
+        return _StorageDuty.STAND_BY
 
-    def _begin_shift(self, duty: _Duty) -> None:
-        shift = _Shift(duty, is_adopted=self._was_adopting and duty is _Duty.HOLD)
-        if duty is _Duty.HOLD:
+    def _begin_shift(self, duty: _StorageDuty) -> None:
+        shift = _StorageShift(duty, is_adopted=self._was_adopting and duty is _StorageDuty.HOLD)
+        if duty is _StorageDuty.HOLD:
             assert self._custody.renewals is not None
             lock = self._custody.renewals.held
             confirm_lock = partial(confirm, lock, shift.over)
             shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
             # Only a program that has inherited its members begins at work.
-            shift.result = _Result(is_done=self._thread is None)
-        elif duty is _Duty.STAND_BY:
-            shift.result = _Result(condition=Condition(unfit=self._unfit))
+            shift.result = _StorageResult(is_done=self._thread is None)
+        elif duty is _StorageDuty.STAND_BY:
+            shift.result = _StorageResult(condition=Condition(unfit=self._unfit))
         earlier = self._shift
         self._shift = shift
         earlier.over.set()
@@ -168,14 +168,14 @@ class StorageKeeper:
             for flaw in result.condition.flaws:
                 if flaw not in shift.result.condition.flaws and not shift.over.is_set():
                     logger.warning("%s; %s", flaw.text, flaw.hint)
-            if shift.duty is _Duty.STAND_BY:
+            if shift.duty is _StorageDuty.STAND_BY:
                 self._unfit = result.condition.unfit
             if result != shift.result or has_hung:
                 shift.result = result
                 self._node.waker.wake()
             shift.over.wait(pause_s)
 
-    def _attempt(self, shift: _Shift) -> tuple[_Result, float]:
+    def _attempt(self, shift: _StorageShift) -> tuple[_StorageResult, float]:
         """Make one call. Returns its result, and the time until the next."""
         pause_s = RETRY_S
         try:
@@ -184,33 +184,33 @@ class StorageKeeper:
         except (Unfit, OSError) as error:
             hint = error.hint if isinstance(error, Unfit) else _HINT
             condition = Condition(unfit=Flaw(Effect.UNFIT, str(error), hint))
-            if shift.duty in (_Duty.STAND_BY, _Duty.HOLD):
+            if shift.duty in (_StorageDuty.STAND_BY, _StorageDuty.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
             flaw = Flaw(Effect.DOUBTFUL, f"--fence disk waits for the voters: {error}", "see `polity status`")
             condition = shift.result.condition._replace(flaws=(flaw,))
         return shift.result._replace(condition=condition), pause_s
 
-    def _call(self, storage: Storage, shift: _Shift) -> tuple[_Result, float]:
+    def _call(self, storage: Storage, shift: _StorageShift) -> tuple[_StorageResult, float]:
         client = self._node.client
         match shift.duty:
-            case _Duty.STAND_BY:
-                return _Result(condition=storage.check_standby(client)), storage.check_s
-            case _Duty.HOLD:
+            case _StorageDuty.STAND_BY:
+                return _StorageResult(condition=storage.check_standby(client)), storage.check_s
+            case _StorageDuty.HOLD:
                 assert shift.access is not None
                 if shift.result.is_done:
-                    return _Result(True, storage.check_holder(shift.access)), storage.check_s
+                    return _StorageResult(True, storage.check_holder(shift.access)), storage.check_s
                 storage.take(shift.access, is_in_use=shift.is_adopted)
-                return _Result(is_done=True), RETRY_S
-            case _Duty.ASSIST_STOP:
+                return _StorageResult(is_done=True), RETRY_S
+            case _StorageDuty.ASSIST_STOP:
                 if removal := self._node.group.removal:
                     storage.assist_stop(client, removal.silence)
-                return _Result(), RETRY_S
-            case _Duty.RELEASE:
+                return _StorageResult(), RETRY_S
+            case _StorageDuty.RELEASE:
                 storage.release(client)
-                return _Result(is_done=True), inf
-            case _Duty.LEAVE:
-                return _Result(), inf
+                return _StorageResult(is_done=True), inf
+            case _StorageDuty.LEAVE:
+                return _StorageResult(), inf
 
 
 def confirm(lock: HeldRole, over: Stop) -> None:

@@ -10,24 +10,24 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Fence
-from polity_cli.units.members.starts import Progress, Stage
+from polity_cli.units.members.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.errands import Task
-from polity_cli.units.supervisor.inheritance import Holding, Inheritance, Tenancy
+from polity_cli.units.supervisor.inheritance import Inheritance, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.leases import lease_of
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.orders import AnyOrder, Replace
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import obedience
-from polity_cli.units.supervisor.rules.decision import Decision, Readiness, State
+from polity_cli.units.supervisor.rules.decision import Decision, Readiness, RuleState
 from polity_cli.units.supervisor.rules.facts import OrderFacts
 from polity_cli.wire.report import Phase
 
 
 class Succession:
-    def __init__(self, node: Node, role: RoleKeeper, custody: Custody, reporter: Reporter) -> None:
+    def __init__(self, node: NodeParts, role: RoleKeeper, custody: Custody, reporter: Reporter) -> None:
         self._node = node
         self._role = role
         self._custody = custody
@@ -88,17 +88,19 @@ class Succession:
         handed_over = Inheritance(self._holding(decision), was_stopped=decision.state.mode is Mode.STOPPED)
         self._node.control.execute(self._order, handed_over, self._reporter.descriptor)
 
-    def _holding(self, decision: Decision) -> Holding | None:
+    def _holding(self, decision: Decision) -> InheritedRole | None:
         if self._role.renewals is None:
             return None
         held = self._role.held
         electorate = self._node.client.newest(held.electorate)
-        holding = Holding(held.node, held.job.seat, electorate, held.lock, Tenancy.of(self._role.renewals))
+        holding = InheritedRole(
+            held.node, held.job.seat, electorate, held.lock, InheritedLease.of(self._role.renewals)
+        )
         if self._custody.renewals is None:
             return holding
         state = decision.state
         return holding._replace(
-            lock=Tenancy.of(self._custody.renewals),
+            lock=InheritedLease.of(self._custody.renewals),
             work_term=self._role.work_term,
             timeout_s=self._custody.timeout_s,
             is_pinned=state.mode is Mode.PINNED,
@@ -109,7 +111,7 @@ class Succession:
 
     # The new program
 
-    def inherit(self, state: State, inherited: Inheritance) -> State:
+    def inherit(self, state: RuleState, inherited: Inheritance) -> RuleState:
         """Renew what the old program has held, and return the state in which it has left off."""
         node = self._node
         holding = inherited.holding
@@ -135,17 +137,19 @@ class Succession:
             suspends_pause=disk_pins.suspends_pause(lock.tenure),
         )
 
-    def _progress_in(self, holding: Holding) -> Progress:
+    def _progress_in(self, holding: InheritedRole) -> StartProgress:
         """Return the old program's marks. A unit that the new line has appended is due."""
-        progress = Progress.all_due(self._node.definition.units, monotonic())
+        progress = StartProgress.all_due(self._node.definition.units, monotonic())
         if holding.marks is not None:
-            return Progress({unit: holding.marks.get(unit, mark) for unit, mark in progress.marks.items()})
+            return StartProgress(
+                {unit: holding.marks.get(unit, mark) for unit, mark in progress.marks.items()}
+            )
         for unit in self._node.group.units_with_turn() if holding.is_up else ():
             progress = progress.marked(unit, Stage.STARTED, 0.0)
         return progress
 
 
-def _readiness_in(holding: Holding) -> Readiness:
+def _readiness_in(holding: InheritedRole) -> Readiness:
     if holding.readiness is not None:
         return holding.readiness
     now_s = monotonic()

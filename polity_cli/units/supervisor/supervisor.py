@@ -15,7 +15,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.duty import Duty
-from polity_cli.units.members.starts import Progress
+from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.custody import Custody
@@ -24,12 +24,12 @@ from polity_cli.units.supervisor.errands import Errands, Task
 from polity_cli.units.supervisor.fitness import Fitness, trouble_of
 from polity_cli.units.supervisor.inheritance import Inheritance
 from polity_cli.units.supervisor.leases import set_deadline
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules.decide import decide
-from polity_cli.units.supervisor.rules.decision import Decision, Errand, Showing, State
+from polity_cli.units.supervisor.rules.decision import Decision, Errand, RuleState, Showing
 from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import Facts, Trouble
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
@@ -42,7 +42,7 @@ _WITH_MEMBERS = (Mode.RUNNING, Mode.PINNED, Mode.STOPPING, Mode.BLOCKED, Mode.LE
 
 
 class Supervisor:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeParts) -> None:
         self._node = node
         self._publisher = StatusPublisher(node)
         self._reporter = self._publisher.reporter
@@ -53,7 +53,7 @@ class Supervisor:
         self._succession = Succession(node, self._role, self._custody, self._reporter)
         self._errands = Errands(node, self._task_of)
         self._adoption: Adoption | None = None
-        self._state = State(Mode.WITHDRAWING, boottime_s())
+        self._state = RuleState(Mode.WITHDRAWING, boottime_s())
         self._storage = StorageKeeper(node, self._custody)
         self._fitness = Fitness(node, self._storage)
         self._error: Unfit | OSError | None = None
@@ -93,7 +93,9 @@ class Supervisor:
             state = self._succession.inherit(state, inherited)
         elif adopts:
             self._adoption = Adoption(node.job)
-            state = State(Mode.ADOPTING, state.since_s, Progress.all_due(node.definition.units, monotonic()))
+            state = RuleState(
+                Mode.ADOPTING, state.since_s, StartProgress.all_due(node.definition.units, monotonic())
+            )
         self._enter(state)
         if state.stopped_s and self._role.renewals is None:
             self._reporter.tell(Phase.STOPPED)
@@ -152,7 +154,7 @@ class Supervisor:
 
     # Act
 
-    def _enter(self, state: State) -> None:
+    def _enter(self, state: RuleState) -> None:
         if state.stopped_s != self._state.stopped_s:
             self._node.group.note_stop(state.stopped_s)
         if state.mode in _WITH_MEMBERS:

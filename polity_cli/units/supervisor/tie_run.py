@@ -12,18 +12,18 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reporter import Reporter
-from polity_cli.run.work import Work
+from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.custody import Custody
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 
 
-class TieRun(Frontend, Work):
+class TieRun(Frontend, RunWork):
     """The frontend and the work of its `Run`."""
 
-    def __init__(self, node: Node, reporter: Reporter, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, reporter: Reporter, custody: Custody) -> None:
         super().__init__()
         self.news = ""
         self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)

@@ -7,7 +7,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.units.supervisor.custody import Custody
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Timers
 from polity_cli.units.supervisor.rules.facts import TimerFacts
 
@@ -16,7 +16,7 @@ _WATCHDOG_LATE_SHARE = 0.05
 
 
 class TimerSetter:
-    def __init__(self, node: Node, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, custody: Custody) -> None:
         self._node = node
         self._custody = custody
         self._armed = node.armed_fence()

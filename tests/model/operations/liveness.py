@@ -13,7 +13,7 @@ from itertools import combinations, repeat
 from polity_cli.consensus import proposer
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Order, Phase, Proposer, Purpose
+from polity_cli.consensus.operation import OperationPhase, Order, Proposer, Purpose
 from tests.model.ids import Randomness
 from tests.model.operations.transitions import Transitions
 from tests.simulator.electorates import ROLE
@@ -66,7 +66,7 @@ def _next(
 ) -> Step[Proposer]:
     """What the operation does next: after an answer of one of these voters, or after its wait."""
     c = step.state
-    if c.phase is not Phase.YIELD:
+    if c.phase is not OperationPhase.YIELD:
         for i, register in enumerate(registers):
             registers[i], reply = rules.handle(register, c.message)
             if reply is not None:

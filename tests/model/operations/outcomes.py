@@ -26,7 +26,7 @@ any that is chosen.
 from __future__ import annotations
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.operation import Outcome, Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, Purpose, Verdict
 from tests.judges.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
@@ -44,7 +44,7 @@ MAY_TAKE_EFFECT = (
 )
 
 _NOTHING = -1
-_ASKING = (Phase.STAND, Phase.PREPARE, Phase.ACCEPT)
+_ASKING = (OperationPhase.STAND, OperationPhase.PREPARE, OperationPhase.ACCEPT)
 
 
 class Outcomes(Voters):
@@ -86,7 +86,7 @@ class Outcomes(Voters):
     def _is_noticed(self, action: int) -> bool:
         """True if the operation goes on with a message that may change voters."""
         c = self.actions.items[action].proposer
-        return c is not None and c.phase is not Phase.READ
+        return c is not None and c.phase is not OperationPhase.READ
 
     def _noticed_of(self, choices: int) -> tuple[int, ...]:
         known = self._noticed.get(choices)
@@ -149,7 +149,9 @@ class Outcomes(Voters):
                 silent = DENIED
             elif self._has_claimed(op, it.proposer):
                 c = it.proposer
-                silent = it._replace(proposer=c if c.phase is Phase.READ else self.rules.yielded(op, c))
+                silent = it._replace(
+                    proposer=c if c.phase is OperationPhase.READ else self.rules.yielded(op, c)
+                )
             known = self._silent[op, progress] = self.progress(silent)
         return known
 
@@ -191,8 +193,8 @@ class Outcomes(Voters):
         asking = c.phase in _ASKING
         actions = [self.actions.items[a] for a in self.choices.items[choices]] if asking else []
         outcomes = [action.outcome for action in actions if action.outcome is not None]
-        has_result = c.phase is Phase.ACCEPT and any(o.tenure == c.proposal for o in outcomes)
-        reads = [a.proposer for a in actions if a.proposer and a.proposer.phase is Phase.READ]
+        has_result = c.phase is OperationPhase.ACCEPT and any(o.tenure == c.proposal for o in outcomes)
+        reads = [a.proposer for a in actions if a.proposer and a.proposer.phase is OperationPhase.READ]
         denied, has_claimed = progress.denied, self._has_claimed(op, c) or not asking
         if has_claimed and not denied:
             for read in reads if asking else [c]:

@@ -8,7 +8,7 @@ its read may find is judged in later states too. Both rules know the shipped cod
 
 from __future__ import annotations
 
-from polity_cli.consensus.operation import Phase
+from polity_cli.consensus.operation import OperationPhase
 from tests.model.ids import Order
 from tests.model.operations.cases import Case
 from tests.model.operations.outcomes import Outcomes
@@ -88,7 +88,7 @@ class Pruning(Outcomes):
         it = self.voters.items[voter]
         c = self.progress.items[progress].proposer
         assert c is not None
-        highest = it.register.accepted if c.phase is Phase.STAND else it.register.promised
+        highest = it.register.accepted if c.phase is OperationPhase.STAND else it.register.promised
         known = bool(self.answers.items[it.answers[op]]) or highest <= c.ballot
         self._hopeful[op, progress, voter] = known
         return known

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus import proposer
 from polity_cli.consensus.messages import State
-from polity_cli.consensus.operation import Phase, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.operations.cases import Case
@@ -136,7 +136,7 @@ class Reactions(Transitions):
 
     def _given_up(self, op: int, c: Proposer, heard: Received) -> list[Action]:
         """Giving up with the verdict `unknown` is no more than dying, and left out."""
-        never_asked = c.attempts == 0 or (c.attempts == 1 and c.phase is Phase.PREPARE)
+        never_asked = c.attempts == 0 or (c.attempts == 1 and c.phase is OperationPhase.PREPARE)
         if c.order.purpose is Purpose.QUERY or (never_asked and self.assume.answers):
             return []
         step = proposer.give_up(c)

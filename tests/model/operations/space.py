@@ -27,7 +27,7 @@ from typing import NamedTuple
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Phase, Verdict
+from polity_cli.consensus.operation import OperationPhase, Verdict
 from polity_cli.consensus.tally import Chosen
 from tests.judges.operation import Violation
 from tests.model.ids import Order
@@ -105,7 +105,7 @@ class OperationSpace(Pruning):
             c = self.progress_of(state, op).proposer
             if c is None:
                 return state
-            assert c.phase is not Phase.READ or not self.assume.reads, "a past begins with a ballot"
+            assert c.phase is not OperationPhase.READ or not self.assume.reads, "a past begins with a ballot"
             for voter in past.reached[phase] if phase < len(past.reached) else last:
                 state = self._receive(state, 3 + voter, self.messages(c.message), self.case.ways[0])[0]
             if past.fate is not Fate.ENDS and phase + 1 == len(past.reached):
@@ -125,7 +125,7 @@ class OperationSpace(Pruning):
         def worth(action: int) -> tuple[bool, int, int]:
             it = self.actions.items[action]
             ends_well = it.outcome is not None and it.outcome.verdict is not Verdict.NO_QUORUM
-            goes_on = it.proposer is not None and it.proposer.phase is not Phase.READ
+            goes_on = it.proposer is not None and it.proposer.phase is not OperationPhase.READ
             return not (ends_well or goes_on), len(it.cause), -len(it.heard)
 
         choices = self._choices_of(op, self.ops.items[state[1]][op], state[3:])
@@ -261,7 +261,7 @@ class OperationSpace(Pruning):
             return tuple(sorted(first))
         if not self.assume.reads:
             return self.choices.items[self._choices_of(op, number, state[3:])]
-        if progress.proposer.phase is Phase.READ:
+        if progress.proposer.phase is OperationPhase.READ:
             return ()
         return self._noticed_of(self._choices_of(op, number, state[3:]))
 

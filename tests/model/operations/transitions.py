@@ -24,8 +24,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.machine import Step as ProposerStep
 from polity_cli.consensus.messages import Register
+from polity_cli.consensus.operation import OperationPhase, Outcome, Pace, Proposer
 from polity_cli.consensus.operation import Order as Wish
-from polity_cli.consensus.operation import Outcome, Pace, Phase, Proposer
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from polity_cli.voter import handler
@@ -161,7 +161,7 @@ class Transitions:
         actions = []
         for read in self.at_each_pace(self.first_read(op)):
             after = self._after_read(op, read, base)
-            if after.state.phase is Phase.PREPARE if base is None else after.state.base == base:
+            if after.state.phase is OperationPhase.PREPARE if base is None else after.state.base == base:
                 actions += self._actions(op, after, (), "begins, and has read")
         return actions
 
@@ -185,7 +185,7 @@ class Transitions:
         """An operation that has heard nothing, yields and reads."""
         yields = self._with_ids(op, c.attempts, lambda d: proposer.wake(c, 0.0, d)).state
         read = self._with_ids(op, c.attempts, lambda d: proposer.wake(yields, 0.0, d)).state
-        assert read.phase is Phase.READ
+        assert read.phase is OperationPhase.READ
         return self.reduced(op, read)
 
     def end_after_read(self, op: int, c: Proposer, chosen: Chosen) -> list[Action]:
@@ -203,7 +203,7 @@ class Transitions:
             ballot, tenure = settled or (Ballot(0, bytes((i + 1,))), VACANT)
             head = (c.attempt, voter, POLITY, self.electorate.epoch)
             step = self.on_reply(op, step.state, m.State(*head, ZERO, ballot, tenure, ZERO, VACANT))
-            if step.state.phase is not Phase.READ:
+            if step.state.phase is not OperationPhase.READ:
                 return step
         unsettled = step.state
         return self._with_ids(op, c.attempts, lambda d: proposer.wake(unsettled, 0.0, d))
@@ -229,7 +229,7 @@ class Transitions:
     def _actions(self, op: int, step: ProposerStep[Proposer], heard: Received, cause: str) -> list[Action]:
         """The actions that a step of the shipped code amounts to. A wait after yielding ends at once."""
         c = step.state
-        if c.phase is Phase.YIELD:
+        if c.phase is OperationPhase.YIELD:
             yielded = c
             step = self._with_ids(op, c.attempts, lambda d: proposer.wake(yielded, 0.0, d))
             cause = f"{cause}, yields".removeprefix(", ")
@@ -271,9 +271,9 @@ class Transitions:
         if not self.assume.answers:
             return c
         c = c._replace(highest_round=0)
-        if c.phase is not Phase.STAND:
+        if c.phase is not OperationPhase.STAND:
             c = c._replace(base=Chosen(ZERO, VACANT))
-        if c.phase is Phase.READ:
+        if c.phase is OperationPhase.READ:
             c = c._replace(ballot=ZERO, stood=None, proposal=None, verdict=None)
         return c
 
@@ -286,14 +286,16 @@ class Transitions:
         highest = max(answer.promised.round, answer.confirmed_ballot.round)
         if self.goes_on(op, c) and highest >= self._rank(op, c.attempts):
             return None
-        if c.phase is Phase.READ:
+        if c.phase is OperationPhase.READ:
             return answer._replace(promised=ZERO)
-        is_no = c.phase is Phase.STAND and acceptor.is_no(answer, c.base.ballot, c.ballot)
-        is_vote = c.phase is Phase.STAND and answer.accepted == c.base.ballot.fast
-        agrees = answer.accepted == c.ballot if c.phase is Phase.ACCEPT else answer.promised == c.ballot
+        is_no = c.phase is OperationPhase.STAND and acceptor.is_no(answer, c.base.ballot, c.ballot)
+        is_vote = c.phase is OperationPhase.STAND and answer.accepted == c.base.ballot.fast
+        agrees = (
+            answer.accepted == c.ballot if c.phase is OperationPhase.ACCEPT else answer.promised == c.ballot
+        )
         if not (is_no or is_vote or agrees):
             return None
-        if c.phase is Phase.ACCEPT:
+        if c.phase is OperationPhase.ACCEPT:
             answer = answer._replace(promised=c.ballot)
         return answer if is_no else answer._replace(confirmed_ballot=ZERO, confirmed=VACANT)
 

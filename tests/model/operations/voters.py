@@ -18,7 +18,7 @@ from typing import NamedTuple
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Phase, Proposer
+from polity_cli.consensus.operation import OperationPhase, Proposer
 from polity_cli.consensus.tally import Chosen
 from tests.judges.invariants import check_register
 from tests.model.ids import Order, operation_of
@@ -128,7 +128,9 @@ class Voters:
 
     def _reads_step_by_step(self, progress: Progress) -> bool:
         step_by_step = self.assume.answers and not self.assume.reads
-        return step_by_step and progress.proposer is not None and progress.proposer.phase is Phase.READ
+        return (
+            step_by_step and progress.proposer is not None and progress.proposer.phase is OperationPhase.READ
+        )
 
     def _kept(self, op: int, progress: Progress, register: Register, answers: set[m.State]) -> int:
         """The answers that an operation may still hear of a voter with this register."""
@@ -141,11 +143,11 @@ class Voters:
     def _answers_now(self, op: int, progress: Progress, register: Register, answers: set[m.State]) -> int:
         """These answers, and those that a voter can give without a change of its register."""
         c = progress.proposer
-        if c is None or (self.assume.reads and c.phase is Phase.READ):
+        if c is None or (self.assume.reads and c.phase is OperationPhase.READ):
             return self.answers(frozenset())
         asked = [c.message]
-        if not self.assume.answers and c.phase is Phase.ACCEPT:
-            first = Phase.PREPARE if c.stood is None else Phase.STAND
+        if not self.assume.answers and c.phase is OperationPhase.ACCEPT:
+            first = OperationPhase.PREPARE if c.stood is None else OperationPhase.STAND
             asked.append(c._replace(phase=first, proposal=c.stood).message)
         for message, route in product(asked, self.case.ways):
             after, reply = self._answer(register, message, route)

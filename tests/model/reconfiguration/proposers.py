@@ -21,7 +21,7 @@ from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Order, Outcome, Pace, Phase, Proposer, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Verdict
 from polity_cli.consensus.reconfiguration_state import Asking, Proposal, Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.tally import Chosen
@@ -116,13 +116,13 @@ class Proposers:
             read = proposer_rules.start(order, record, local=None, alive=(), now_s=0.0, rng=rng)
             return self._prepare(proposer, read.state, rng)
         begun = proposer_rules.start(order, record, local=hint, alive=None, now_s=0.0, rng=rng)
-        return self._after(proposer, begun.state) if begun.state.phase is Phase.STAND else None
+        return self._after(proposer, begun.state) if begun.state.phase is OperationPhase.STAND else None
 
     def enter_epoch(self, proposer: int, c: Proposer, record: Electorate) -> Action | None:
         """What an operation does once it learns of a newer electorate."""
         rng = self._randomness(proposer, record.epoch, 0)
         entered = proposer_rules.enter_epoch(c, record, 0.0, rng).state
-        if entered.phase is not Phase.READ:
+        if entered.phase is not OperationPhase.READ:
             return Action(self._asking(_reduced(entered)))
         return self._prepare(proposer, entered, rng)
 
@@ -154,14 +154,14 @@ class Proposers:
         """What a proposer does that heard these answers, and waited for more in vain."""
         if isinstance(c, Change):
             return self._wake(proposer, c, heard)
-        if c.phase is not Phase.STAND:
+        if c.phase is not OperationPhase.STAND:
             return None
         before = self.listen(proposer, c, heard)
         if not isinstance(before, Proposer):
             return None
         rng = self._randomness(proposer, c.electorate.epoch, 8)
         waited = proposer_rules.wake(before._replace(asks=99), 0.0, rng).state
-        return None if waited.phase is Phase.YIELD else self._after(proposer, waited)
+        return None if waited.phase is OperationPhase.YIELD else self._after(proposer, waited)
 
     def _wake(self, proposer: int, c: Change, heard: Received) -> Action | None:
         """What a coordinator does after one wait, or else after many if the case has that."""
@@ -215,7 +215,7 @@ class Proposers:
         return ballot.round == self._ranks[proposer, epoch] or ballot.round > past.JOINT.round
 
     def _after(self, proposer: int, c: Proposer) -> Action | None:
-        if c.phase is Phase.YIELD:
+        if c.phase is OperationPhase.YIELD:
             return None
         if c.outcome is not None:
             news: tuple[Message, ...] = ()
@@ -345,7 +345,7 @@ def _turn(machine: Machine) -> int:
 def _stage(machine: Machine) -> int:
     """A number for each stage of a proposer in one epoch."""
     if isinstance(machine, Proposer):
-        return machine.phase is Phase.ACCEPT
+        return machine.phase is OperationPhase.ACCEPT
     if machine.phase is ChangePhase.CARRY:
         return 1 + bool(machine.carries[0].tenures)
     phases = (ChangePhase.PREPARE, ChangePhase.LEARN, ChangePhase.OFFER, ChangePhase.ACCEPT)
@@ -373,7 +373,7 @@ def _reduced(c: Proposer) -> Proposer:
     c = c._replace(
         states=(), asks=1, round_trips=0, wake_at_s=0.0, unsettled=0, highest_round=0, alive=everyone
     )
-    return c if c.phase is Phase.STAND else c._replace(base=Chosen(ZERO, VACANT))
+    return c if c.phase is OperationPhase.STAND else c._replace(base=Chosen(ZERO, VACANT))
 
 
 def _reduced_change(c: Change) -> Change:

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import Phase, Proposer
+from polity_cli.consensus.operation import OperationPhase, Proposer
 from tests.judges.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
@@ -229,7 +229,7 @@ class ReconfigurationSpace:
         if action is not None:
             act = Act(proposer, action)
             yield act, self._after(state, act)
-        if c.phase is not Phase.STAND:
+        if c.phase is not OperationPhase.STAND:
             return
         number = self.all_progress.items[state[1]][proposer]
         for heard, key in self._answers.all(state, proposer, number):

@@ -145,8 +145,8 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         monkeypatch.setattr(watchdog, name, Mock())
     with ours, theirs:
         ours.sendall(b"until 10\ngo 7\n")
-        duty = watchdog.Duty("job", (), {}, 3.0, (), [])
-        watchdog._Watchdog(duty, theirs.fileno(), theirs.fileno(), set()).serve()
+        duty = watchdog.Assignment("job", (), {}, 3.0, (), [])
+        watchdog._CommandWatchdog(duty, theirs.fileno(), theirs.fileno(), set()).serve()
     assert sent == pytest.approx(expected)
 
 
@@ -199,7 +199,7 @@ def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch
     command: Any = SimpleNamespace(
         pid=0, end_fd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None
     )
-    one = watchdog._Watchdog(watchdog.Duty("job", (), {}, 1.0, (), []), 5, 6, set())
+    one = watchdog._CommandWatchdog(watchdog.Assignment("job", (), {}, 1.0, (), []), 5, 6, set())
     one._deadline_s = boottime_s() + 60
     one._let_run(command)
     assert waited == [[5, 77]]

@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import sys
 
-from polity_cli.run.process.watchdog import Duty, serve
+from polity_cli.run.process.watchdog import Assignment, serve
 
 fds, kill_grace_s, linger_s, give_back, *argv = sys.argv[1:]
 orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
-duty = Duty("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back])
+duty = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back])
 serve(duty._replace(linger_s=float(linger_s)), orders, events)

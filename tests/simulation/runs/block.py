@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.holder import Order
+from polity_cli.run.holder import HolderOrder
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.renewals import Renewals
-from polity_cli.run.work import Ended, Work
+from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.stop import Stop
 from tests.judges.runs import Event
 from tests.simulation.runs.call import Call
@@ -47,7 +47,9 @@ class Block(Call):
 
     def _execute(self, job: Job, options: Options) -> int:
         with Client(self._environment.settings(self.plan.node)) as client:
-            run = self._run = Run(job._replace(argv=(), is_block=True), Work(), client, Frontend(self._stop))
+            run = self._run = Run(
+                job._replace(argv=(), is_block=True), RunWork(), client, Frontend(self._stop)
+            )
             try:
                 held = run.acquire()
             except PolityError as error:
@@ -62,13 +64,13 @@ class Block(Call):
         holder = self._holder = held.new_holder()
         self._booted_s = self._environment.machines.booted_s[held.node]
         renewals = Renewals(held, holder, self.process.wake)
-        if renewals.step() is not Order.GO_ON:
+        if renewals.step() is not HolderOrder.GO_ON:
             return Ended(0, unstarted=holder.lost)
         holder.on_start(self._environment.machines.boottime_s())
         renewals.confirmer.start()
         self._held, ends_s = held, net.now_s + self.plan.seconds
         self._record(held, "start")
-        while renewals.step() is Order.GO_ON and net.now_s < ends_s and not self._stop.is_set():
+        while renewals.step() is HolderOrder.GO_ON and net.now_s < ends_s and not self._stop.is_set():
             self.process.sleep_until(min(ends_s, self._true_s(holder.wake_s) + 1e-6))
         renewals.confirmer.stop()
         ends_s = min(ends_s, net.now_s + self.plan.obeys_s, self._last_s())

@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from polity_cli.cli.roles.resign import resign
-from polity_cli.run.holder import Order
+from polity_cli.run.holder import HolderOrder
 from polity_cli.run.process.watchdog_link import duty_of
 from polity_cli.run.run_locks import showing_command
 from polity_cli.run.runner import Runner
@@ -182,7 +182,7 @@ class FakeRunner(Runner):
                 self._holder.on_checks(["sick" if clock() >= started_s + plan.sick_after_s else ""], clock())
                 check_s = clock() + plan.health.interval_s
             if self._ended is None:
-                wake_s = min(self._holder.wake_s, check_s) if self._obey() is Order.GO_ON else inf
+                wake_s = min(self._holder.wake_s, check_s) if self._obey() is HolderOrder.GO_ON else inf
                 machines.sleep(0 if self.watchdog.events else wake_s - clock())
         self._renewals.confirmer.stop()
         return self._ended

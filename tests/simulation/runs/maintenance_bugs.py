@@ -16,8 +16,8 @@ from polity_cli.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.maintenance import admission, departures, evacuation, objections, pause
-from polity_cli.maintenance.admission import Admission
-from polity_cli.maintenance.departures import Departures
+from polity_cli.maintenance.admission import DrainAdmission
+from polity_cli.maintenance.departures import LeavingCommands
 from polity_cli.maintenance.evacuation import Evacuation
 from polity_cli.maintenance.objections import Objections
 from polity_cli.maintenance.patience import soon
@@ -186,13 +186,13 @@ def _no_new_term(patch: Patch) -> None:
     Bug.ROLES_BEFORE_MARK,
 )
 def _roles_before_mark(patch: Patch) -> None:
-    shipped, early = Admission.take_mark, {}
+    shipped, early = DrainAdmission.take_mark, {}
 
-    def mark(self: Admission, session: Session):
+    def mark(self: DrainAdmission, session: Session):
         early.update(session.holders(deadline=soon()))
         return shipped(self, session)
 
-    patch.setattr(Admission, "take_mark", mark)
+    patch.setattr(DrainAdmission, "take_mark", mark)
     for module in (evacuation, departures):
         patch.setattr(module, "roles_in", lambda _: roles_in(early))
 
@@ -234,7 +234,7 @@ def a_drain_does_not_wait_for_the_command(patch: Patch) -> None:
 
 @bug("D1", script_of(_SLOW_TO_STOP, Incident(3.0, "n1", Kind.RECALL), drain_of("n0", 3.5)))
 def a_drain_overlooks_a_command_without_a_role(patch: Patch) -> None:
-    patch.setattr(Departures, "_note_stopping", lambda *_: None)
+    patch.setattr(LeavingCommands, "_note_stopping", lambda *_: None)
 
 
 @bug(
@@ -292,7 +292,7 @@ def _exempt_before_win(patch: Patch) -> None:
 )
 def _one_look(patch: Patch) -> None:
     shipped = Evacuation.step
-    patch.setattr(Evacuation, "step", lambda self, session: shipped(self, session, is_second_look=True))
+    patch.setattr(Evacuation, "step", lambda self, session: shipped(self, session, is_second_pass=True))
 
 
 @bug("D3", script_of(job("n0", 1.0, 10.0), drain_of("n0", 3.0)))

@@ -12,7 +12,7 @@ from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.reasons import lease_over
 from polity_cli.run.slots import retries
-from polity_cli.run.slots.retries import Attempts, Progress
+from polity_cli.run.slots.retries import Attempts, SlotProgress
 from polity_cli.run.slots.runs import Fate, SlotRun, slot_runs
 from tests.judges.operation import Violation
 from tests.model.retries.space import Bug
@@ -34,13 +34,15 @@ def _no_success_is_failure(patch: Patch) -> None:
 def _lease_is_proof(patch: Patch) -> None:
     def believe(self: Attempts, session, tenure, attempt: int) -> None:
         latest, *earlier = self.progress.runs
-        self.progress = Progress(tenure, [latest.ended(lease_over(latest.node), 0), *earlier])
+        self.progress = SlotProgress(tenure, [latest.ended(lease_over(latest.node), 0), *earlier])
 
     patch.setattr(Attempts, "_recall", believe)
 
 
 def _log_counts(patch: Patch) -> None:
-    patch.setattr(retries, "progress_of", lambda slot, tenure, log: Progress(tenure, slot_runs(log, tenure)))
+    patch.setattr(
+        retries, "progress_of", lambda slot, tenure, log: SlotProgress(tenure, slot_runs(log, tenure))
+    )
 
 
 def _no_own_slot(patch: Patch) -> None:

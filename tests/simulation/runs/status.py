@@ -326,7 +326,7 @@ class Watched(Simulation):
                 asked_s = environment.net.now_s
                 self._compare(f"the {name} status on {node}", reader.read(), asked_s)
 
-    def _compare(self, who: str, view: status.View, asked_s: float) -> None:
+    def _compare(self, who: str, view: status.StatusView, asked_s: float) -> None:
         if view.work is None:
             self.environment.tell(who, f"unknown: {view.error}")
             if asked_s > self._whole_since_s + _LONG_S:

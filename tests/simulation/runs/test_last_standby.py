@@ -13,7 +13,7 @@ import pytest
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.maintenance import standbys
-from polity_cli.maintenance.admission import Admission
+from polity_cli.maintenance.admission import DrainAdmission
 from polity_cli.maintenance.objections import Objections
 from polity_cli.transport.port import Node
 from tests.simulation.runs.maintenance import simulate
@@ -87,13 +87,13 @@ def crossed_drains_succeed(delay_s: float) -> bool:
 @pytest.mark.release
 def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     assert all(map(crossed_drains_succeed, (0.0, 0.5, 1.5)))
-    shipped = Admission._step_back_if_needed
+    shipped = DrainAdmission._step_back_if_needed
 
     def without_a_second_look_at_standbys(self, *rest):
         self._objections._needed_as_standby = lambda *_: None
         return shipped(self, *rest)
 
-    monkeypatch.setattr(Admission, "_step_back_if_needed", without_a_second_look_at_standbys)
+    monkeypatch.setattr(DrainAdmission, "_step_back_if_needed", without_a_second_look_at_standbys)
     assert not crossed_drains_succeed(0.0)
 
 

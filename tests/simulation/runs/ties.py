@@ -382,7 +382,7 @@ class Ties(Simulation):
         lock = work_lock.blocking(session, ROLE, Deadline(5))
         if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
             self._end_pin()
-            unblocking.lift(session, ROLE, unblocking.Block(lock.holder, lock, None), Deadline(5))
+            unblocking.lift(session, ROLE, unblocking.BlockedWork(lock.holder, lock, None), Deadline(5))
 
     def _unblock_blindly(self, session):
         work_lock.unblock(session, lock_of(ROLE), session.tenure_of(lock_of(ROLE)), Deadline(5))

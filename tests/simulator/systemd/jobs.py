@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import TYPE_CHECKING
 
-from polity_cli.system.systemd_signals import Kind, Signal
+from polity_cli.system.systemd_signals import Signal, SignalKind
 from tests.simulator.systemd.transaction import PULLED_IN, Refused, cancels_job, plan
 from tests.simulator.systemd.unit import DOWN, UP_OR_STARTING, Unit
 
@@ -91,7 +91,7 @@ class Jobs:
         if unit.job is None:
             unit.job = Job(next(self._numbers), unit, kind)
             self.queued.append(unit.job)
-            self._systemd.publish(Signal(Kind.JOB_QUEUED))
+            self._systemd.publish(Signal(SignalKind.JOB_QUEUED))
         job = unit.job
         if kind == "restart" and job.kind == "start":
             job.kind = "restart"

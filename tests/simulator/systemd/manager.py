@@ -6,7 +6,7 @@ from itertools import count
 from math import inf
 
 from polity_cli.errors import Unfit
-from polity_cli.system.systemd_signals import Kind, Signal
+from polity_cli.system.systemd_signals import Signal, SignalKind
 from tests.simulator.systemd import systemctl
 from tests.simulator.systemd.jobs import Job, Jobs
 from tests.simulator.systemd.mount import Mount
@@ -73,7 +73,7 @@ class Systemd:
             unit.relations.clear()
         for unit in self.units.values():
             self._add_relations(unit)
-        self.publish(Signal(Kind.RELOADED))
+        self.publish(Signal(SignalKind.RELOADED))
 
     def run(self, *words: str, timeout_s: float | None = None) -> str:
         """Run `systemctl`, which is the first word, and return its output. Raises Unfit."""
@@ -153,10 +153,10 @@ class Systemd:
 
     def _send_signals(self, unit: Unit) -> None:
         if isinstance(unit, Service):
-            self.publish(Signal(Kind.MAIN_PID, unit.name, unit.main_pid.to_bytes(4, "little")))
+            self.publish(Signal(SignalKind.MAIN_PID, unit.name, unit.main_pid.to_bytes(4, "little")))
         job_number = unit.job.number if unit.job else 0
         state = f"{unit.sub_state} {job_number} {max(unit.times_us.values())}"
-        self.publish(Signal(Kind.UNIT_STATE, unit.name, state.encode()))
+        self.publish(Signal(SignalKind.UNIT_STATE, unit.name, state.encode()))
 
     def _add_relations(self, unit: Unit) -> None:
         for relation in INVERSES:

@@ -31,7 +31,7 @@ class Roster(Protocol):
     def mount(self, name: str) -> Mount: ...
 
 
-class Kind(ABC):
+class MemberKind(ABC):
     """The rules for the unit `name`. Each method that looks at the machine may raise Unfit or OSError.
 
     The supervisor keeps the object for a term, so it may remember what it has seen.

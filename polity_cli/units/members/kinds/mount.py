@@ -15,7 +15,7 @@ from polity_cli.system.systemd import State, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks
-from polity_cli.units.members.kinds.interface import Kind, Roster, activity, related
+from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity, related
 from polity_cli.units.members.mounts import Mount, is_of_the_system
 from polity_cli.units.members.sight import Sight
 from polity_cli.units.members.stop_steps import StopSteps
@@ -30,7 +30,7 @@ _TERM_S = 0.5
 """From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
 
 
-class MountKind(Kind):
+class MountKind(MemberKind):
     missing_unit_hint = _FSTAB_HINT
     missing_file_hint = "attach the disk"
 

@@ -7,13 +7,13 @@ from polity_cli.units.members.containers import uses_engine
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
 from polity_cli.units.members.kinds.engine import EngineKind
-from polity_cli.units.members.kinds.interface import Kind
+from polity_cli.units.members.kinds.interface import MemberKind
 from polity_cli.units.members.kinds.mount import MountKind
 from polity_cli.units.members.kinds.service import ServiceKind
 from polity_cli.units.members.kinds.stack import StackKind
 
 
-def kind_of(name: str, state: State) -> Kind:
+def kind_of(name: str, state: State) -> MemberKind:
     """Return the rules for a named unit or a follower."""
     if is_mount(name):
         return MountKind(name)

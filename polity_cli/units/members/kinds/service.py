@@ -13,7 +13,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
-from polity_cli.units.members.kinds.interface import Kind, Roster, activity
+from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity
 from polity_cli.units.members.mounts import point_of
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.sight import Sight
@@ -26,7 +26,7 @@ _REMAINS_S = 4.0
 """The time that the other processes of a crashed service get to end, before a restart kills them."""
 
 
-class ServiceKind(Kind):
+class ServiceKind(MemberKind):
     missing_unit_hint = "install it. `systemctl list-unit-files` has the names"
     missing_file_hint = "install the program"
 

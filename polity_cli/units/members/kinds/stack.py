@@ -59,7 +59,11 @@ class StackKind(ContainerKind):
             return
         stack = self._workload(states[self.name])
         with suppress(Unfit):  # the supervisor reports a silent engine
-            revived = [it for it in stack.containers() if re.fullmatch(REVIVING, it.restart_policy)]
+            revived = [
+                container
+                for container in stack.containers()
+                if re.fullmatch(REVIVING, container.restart_policy)
+            ]
             if revived:
                 yield self._restart_policy(stack, {container.service for container in revived}, revived)
 

@@ -7,7 +7,7 @@ import struct
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
 from polity_cli.units.storage.devices import program
-from polity_cli.units.storage.mirror.rules import DiskState, Half, Link
+from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 
 _STATUS = "/proc/drbd"
 _ANSWER_S = 60.0
@@ -64,10 +64,10 @@ def observe(minor: int) -> Half:
     )
 
 
-def _link(state: str) -> Link:
+def _link(state: str) -> MirrorLink:
     if state == "StandAlone":
-        return Link.STANDALONE
-    return Link.CONNECTED if _CONNECTED.fullmatch(state) else Link.CONNECTING
+        return MirrorLink.STANDALONE
+    return MirrorLink.CONNECTED if _CONNECTED.fullmatch(state) else MirrorLink.CONNECTING
 
 
 def _disk_state(state: str) -> DiskState:

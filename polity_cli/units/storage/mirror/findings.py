@@ -4,12 +4,12 @@ from typing import NamedTuple
 
 from polity_cli.system.clock import utc
 from polity_cli.units.storage.mirror import rules
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, Link
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink
 from polity_cli.wire.mirrors import MirrorState
 from polity_cli.wire.ties import Effect, Flaw
 
 
-class View(NamedTuple):
+class MirrorView(NamedTuple):
     """A half, and what the mark has last said. `current` is None until the voters have answered."""
 
     resource: str
@@ -25,7 +25,7 @@ class View(NamedTuple):
         return self.current is not None and rules.may_promote(self.current, self.half)
 
 
-def fields_of(view: View, *, is_stalled: bool = False) -> dict[str, object]:
+def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object]:
     return {
         "mirror": view.resource,
         "mirror_state": str(MirrorState.FROZEN if is_stalled else _state_of(view.half)),
@@ -38,7 +38,7 @@ def fields_of(view: View, *, is_stalled: bool = False) -> dict[str, object]:
 
 def _state_of(half: Half) -> MirrorState:
     cases = {
-        MirrorState.DOWN: half.link is Link.DOWN,
+        MirrorState.DOWN: half.link is MirrorLink.DOWN,
         MirrorState.DISKLESS: half.disk is DiskState.DISKLESS,
         MirrorState.DISCONNECTED: not half.is_connected,
         MirrorState.PEER_DISKLESS: half.peer_disk is DiskState.DISKLESS,
@@ -49,12 +49,12 @@ def _state_of(half: Half) -> MirrorState:
     return next((state for state, applies in cases.items() if applies), MirrorState.INCOMPLETE)
 
 
-def obstacle(view: View) -> Flaw:
+def obstacle(view: MirrorView) -> Flaw:
     """Say why a half cannot work."""
     return Flaw(Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do")
 
 
-def _cause(view: View) -> str:
+def _cause(view: MirrorView) -> str:
     name = view.resource
     half = view.half
     since = f" since {utc(view.since_at)}" if view.since_at else ""

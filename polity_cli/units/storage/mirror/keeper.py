@@ -9,11 +9,11 @@ from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.storage.mirror import drbd, handler, marks, rules
-from polity_cli.units.storage.mirror.findings import View
+from polity_cli.units.storage.mirror.findings import MirrorView
 from polity_cli.units.storage.mirror.handler import Note
 from polity_cli.units.storage.mirror.marks import Copy
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, Link
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink
 
 _SETTLING_S = 15.0
 """After a change, each check reads the mark for so long. The other half may notice it a time-out later."""
@@ -28,7 +28,7 @@ _HANDLER_S = 30.0
 class Keeper:
     def __init__(self, resource: Resource, role: str) -> None:
         self.resource = resource
-        self.view = View(resource.name, Half())
+        self.view = MirrorView(resource.name, Half())
         self.repair_error = ""
         self._note = Note(resource.name, resource.minor, "", role)
         self._changed_s = -inf
@@ -66,10 +66,10 @@ class Keeper:
         note.save()
         self._note = note
 
-    def check(self, client: Client, *, is_working: bool) -> View:
+    def check(self, client: Client, *, is_working: bool) -> MirrorView:
         """Do what is due. Without a quorum the halves still connect, but none discards anything."""
         half = self.observe()
-        is_apart = half.link in (Link.DOWN, Link.STANDALONE)
+        is_apart = half.link in (MirrorLink.DOWN, MirrorLink.STANDALONE)
         needs_repair = is_apart and boottime_s() >= self._repaired_s + _DEGRADED_S
         current = Current.UNKNOWN
         if needs_repair or self._is_reading_due():
@@ -102,15 +102,15 @@ class Keeper:
             since_at = self.view.since_at if is_same else marks.since(session, mark)
         current = mark.seen_by(copy)
         is_replaced = current is Current.OTHER and mark.node == copy.node
-        self.view = View(self.resource.name, half, current, mark.node, since_at, is_replaced)
+        self.view = MirrorView(self.resource.name, half, current, mark.node, since_at, is_replaced)
         self._read_s = boottime_s()
         return current
 
     def _repair(self, current: Current) -> None:
         half = self.view.half
-        if half.link is Link.DOWN:
+        if half.link is MirrorLink.DOWN:
             words = ["adjust"]  # unlike `up`, it completes an earlier attempt
-        elif half.link is not Link.STANDALONE or (half.is_primary and current is Current.OTHER):
+        elif half.link is not MirrorLink.STANDALONE or (half.is_primary and current is Current.OTHER):
             return
         elif rules.must_discard(current, half):
             words = ["connect", "--discard-my-data"]

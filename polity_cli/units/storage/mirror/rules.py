@@ -23,7 +23,7 @@ class Current(Enum):
     """The mirror is new to these voters, or a rescue may have lost a change of the mark."""
 
 
-class Link(Enum):
+class MirrorLink(Enum):
     DOWN = auto()
     """The resource is not up."""
     STANDALONE = auto()
@@ -46,7 +46,7 @@ class DiskState(StrEnum):
 class Half(NamedTuple):
     """What DRBD shows on this node. It notices a lost link only after a time-out."""
 
-    link: Link = Link.DOWN
+    link: MirrorLink = MirrorLink.DOWN
     disk: DiskState = DiskState.DISKLESS
     peer_disk: DiskState = DiskState.UNKNOWN
     is_primary: bool = False
@@ -57,7 +57,7 @@ class Half(NamedTuple):
 
     @property
     def is_connected(self) -> bool:
-        return self.link is Link.CONNECTED
+        return self.link is MirrorLink.CONNECTED
 
     @property
     def is_up_to_date(self) -> bool:

@@ -27,7 +27,7 @@ _LEAVE_S = 10.0
 """How long a shutdown waits for the peer."""
 
 
-class Mirror(Storage):
+class MirrorStorage(Storage):
     """`mirrored` are the devices of DRBD below the mounts."""
 
     check_s = 1.0

@@ -1,7 +1,8 @@
 """What a supervisor does next. These rules are pure: no clock, chance, input or output.
 
-`decide.py` turns a `State` and the `Facts` into a `Decision`, with one function for each mode: in `idle.py`
-before a term, in `working.py` during one, and in `ending.py` after one. They keep the work on one node:
+`decide.py` turns a `RuleState` and the `Facts` into a `Decision`, with one function for each mode: in
+`idle.py` before a term, in `working.py` during one, and in `ending.py` after one.
+They keep the work on one node:
 
 1. No member is here, and the role is won. Win the work lock, and check the role again.
 2. Arm the fence or take the storage, and set systemd's watchdog. Only then allow the first unit to start.

@@ -3,23 +3,23 @@
 from math import inf
 
 from polity_cli.units.supervisor.rules.decision import Timers
-from polity_cli.units.supervisor.rules.facts import Lease
+from polity_cli.units.supervisor.rules.facts import LeaseFacts
 
 _PINNED_LIFETIME_S = 600.0
 """An address outlasts any replacement of the supervisor, and still does not look like a fixed address."""
 
 
-def at_work(role: Lease, lock: Lease) -> Timers:
+def at_work(role: LeaseFacts, lock: LeaseFacts) -> Timers:
     deadline_s = min(role.deadline_s, lock.deadline_s)
     return Timers(deadline_s, lock.deadline_s, lock.covered_until_s, is_working=True)
 
 
-def under_pin(lock: Lease, now_s: float) -> Timers:
+def under_pin(lock: LeaseFacts, now_s: float) -> Timers:
     addresses_s = next_renewal_s(lock, now_s) + _PINNED_LIFETIME_S
     return Timers(inf, inf, addresses_s, is_working=True, has_deadline=False)
 
 
-def during_stop(lock: Lease | None, kill_at_s: float, now_s: float) -> Timers:
+def during_stop(lock: LeaseFacts | None, kill_at_s: float, now_s: float) -> Timers:
     """Return timers that follow the lock for as long as it is confirmed, and otherwise run out."""
     systemd_s = kill_at_s if kill_at_s > now_s else inf
     if lock is None or lock.lost:
@@ -29,7 +29,7 @@ def during_stop(lock: Lease | None, kill_at_s: float, now_s: float) -> Timers:
     return Timers(systemd_s, lock.deadline_s, lock.covered_until_s)
 
 
-def next_renewal_s(lock: Lease, now_s: float) -> float:
+def next_renewal_s(lock: LeaseFacts, now_s: float) -> float:
     """Return when to renew the addresses under a pin, where no confirmation says so."""
     period_s = min(lock.bounds.beat_s, _PINNED_LIFETIME_S / 2)
     return (now_s // period_s + 1) * period_s

@@ -5,10 +5,10 @@ from logging import DEBUG
 
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import ending, idle, obedience, working
-from polity_cli.units.supervisor.rules.decision import Decision, Remark, State, Transition
+from polity_cli.units.supervisor.rules.decision import Decision, Remark, RuleState, Transition
 from polity_cli.units.supervisor.rules.facts import Facts
 
-RULES: dict[Mode, Callable[[State, Facts], Decision | Transition]] = {
+RULES: dict[Mode, Callable[[RuleState, Facts], Decision | Transition]] = {
     Mode.UNFIT: idle.unfit,
     Mode.STANDING_BY: idle.standing_by,
     Mode.ADOPTING: idle.adopting,
@@ -26,7 +26,7 @@ RULES: dict[Mode, Callable[[State, Facts], Decision | Transition]] = {
 }
 
 
-def decide(state: State, facts: Facts) -> Decision:
+def decide(state: RuleState, facts: Facts) -> Decision:
     """Follow the transitions to the mode that fits the facts, and return its decision."""
     remarks: list[Remark] = []
     result = RULES[state.mode](idle.after_start_by_person(state, facts), facts)

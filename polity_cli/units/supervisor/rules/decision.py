@@ -10,8 +10,8 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.run.work import Ended
-from polity_cli.units.members.duty import Wish
-from polity_cli.units.members.starts import Progress
+from polity_cli.units.members.duty import MemberWish
+from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.report import Phase
 
@@ -48,12 +48,12 @@ class Stopping(NamedTuple):
     is_for_order: bool = False
 
 
-class State(NamedTuple):
+class RuleState(NamedTuple):
     """All that the rules remember."""
 
     mode: Mode
     since_s: float
-    progress: Progress = Progress()
+    progress: StartProgress = StartProgress()
     readiness: Readiness = Readiness()
     stopping: Stopping = Stopping()
     stopped_s: float = 0.0
@@ -107,7 +107,7 @@ class Checking(NamedTuple):
     changed_s: float
     has_passed: bool
     may_count: bool
-    """Whether a look has shown that the failures so far belong to no later start."""
+    """Whether a snapshot has shown that the failures so far belong to no later start."""
 
 
 class Showing(NamedTuple):
@@ -133,10 +133,10 @@ class Remark(NamedTuple):
 
 
 class Decision(NamedTuple):
-    state: State
+    state: RuleState
     showing: Showing
     timers: Timers
-    members: Wish = Wish()
+    members: MemberWish = MemberWish()
     errands: tuple[Errand, ...] = ()
     checking: Checking | None = None
     replaces: bool = False
@@ -158,6 +158,6 @@ class Transition(NamedTuple):
     """Leaves the decision to the function of another mode. `why` goes to the log."""
 
     mode: Mode
-    state: State
+    state: RuleState
     why: str
     remarks: tuple[Remark, ...] = ()

@@ -7,9 +7,9 @@ from polity_cli.run import reasons
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.members.duty import Duty, MemberWish
 from polity_cli.units.members.removal import BLOCKED_S
-from polity_cli.units.members.starts import Progress
+from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.orders import LetGo
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, obedience
@@ -19,8 +19,8 @@ from polity_cli.units.supervisor.rules.decision import (
     Decision,
     Errand,
     Remark,
+    RuleState,
     Showing,
-    State,
     Stopping,
     Timers,
     Transition,
@@ -48,7 +48,7 @@ def lost(why: str) -> Ended:
     return Ended(ROLE_LOST, lost=why)
 
 
-def clear(state: State, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -> Transition:
+def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -> Transition:
     """End whatever is here although this process has started nothing."""
     # If the fence is armed, an earlier supervisor has died at work, and the reset is near.
     limit_s = 0 if facts.timers.is_armed else facts.job.bounds.longest_s
@@ -56,13 +56,13 @@ def clear(state: State, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -
     return Transition(Mode.STOPPING, state._replace(stopping=stopping), f"clears the node, because {why}")
 
 
-def fail(state: State, facts: Facts, why: str) -> Transition:
+def fail(state: RuleState, facts: Facts, why: str) -> Transition:
     role, _ = facts.leases
     remark = Remark(ERROR, f"{role.tenure.holder} gives {role.text} back: {why}")
     return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark)
 
 
-def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Remark) -> Transition:
+def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: Remark) -> Transition:
     """End a term.
 
     The work lock keeps other supervisors waiting, so a stop gets the units' own time. But a plain tie may
@@ -82,7 +82,9 @@ def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Rema
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_LINE,
     )
-    progress = state.progress if state.mode is Mode.RUNNING else Progress()  # under a pin nothing is judged
+    progress = (
+        state.progress if state.mode is Mode.RUNNING else StartProgress()
+    )  # under a pin nothing is judged
     state = state._replace(stopping=stopping, progress=progress)
     return Transition(Mode.STOPPING, state, f"stops the members, because {why}", remarks)
 
@@ -90,8 +92,8 @@ def stop_work(state: State, facts: Facts, ended: Ended, why: str, *remarks: Rema
 # The stop
 
 
-def stopping(state: State, facts: Facts) -> Decision | Transition:
-    state = _after_last_look(state, facts)
+def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
+    state = _after_last_snapshot(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
         return _gone(state)
@@ -100,8 +102,8 @@ def stopping(state: State, facts: Facts) -> Decision | Transition:
     return _pressing(state, facts, Showing(f"stops {facts.definition.text}", _phase(state, facts)))
 
 
-def blocked(state: State, facts: Facts) -> Decision | Transition:
-    state = _after_last_look(state, facts)
+def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
+    state = _after_last_snapshot(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
         return _gone(state)
@@ -119,22 +121,22 @@ def blocked(state: State, facts: Facts) -> Decision | Transition:
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
 
 
-def _after_last_look(state: State, facts: Facts) -> State:
-    """Note a person's stop that came so shortly before the end of the term that no look had shown it."""
+def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
+    """Note a person's stop that came so shortly before the end of the term that no snapshot had shown it."""
     members = facts.members
-    if members.duty is not Duty.STOP or members.look is None or not state.progress.marks:
+    if members.duty is not Duty.STOP or members.snapshot is None or not state.progress.marks:
         return state
-    stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.look))
-    return state._replace(stopped_s=stopped_s, progress=Progress())
+    stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.snapshot))
+    return state._replace(stopped_s=stopped_s, progress=StartProgress())
 
 
-def _gone(state: State) -> Transition:
+def _gone(state: RuleState) -> Transition:
     if state.stopping.ends_work:
         return Transition(Mode.RELEASING, state, "gives the work lock back, because all members are gone")
     return Transition(Mode.RELEASING, state, "frees its locks that are not pinned, because no member is here")
 
 
-def _pressing(state: State, facts: Facts, showing: Showing) -> Decision:
+def _pressing(state: RuleState, facts: Facts, showing: Showing) -> Decision:
     """Keep the lock, hurry when half of the time is over, and kill at its end."""
     now_s = facts.now_s
     lock = facts.lock.lease
@@ -149,7 +151,7 @@ def _pressing(state: State, facts: Facts, showing: Showing) -> Decision:
         state,
         showing,
         deadlines.during_stop(lock, kill_at_s, now_s),
-        Wish(Duty.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s),
+        MemberWish(Duty.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s),
         wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
     )
     if (lock is None or lock.lost) and Errand.TAKE_LOCK not in facts.busy:
@@ -162,7 +164,7 @@ def _pressing(state: State, facts: Facts, showing: Showing) -> Decision:
 # After the stop
 
 
-def releasing(state: State, facts: Facts) -> Decision | Transition:
+def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.role.lease is None and Errand.FREE_LOCKS not in facts.busy and facts.stray:
         return clear(state, facts, facts.stray)
     if state.stopping.is_for_order and not facts.lock.is_owed and _can_hand_over(state, facts):
@@ -170,11 +172,11 @@ def releasing(state: State, facts: Facts) -> Decision | Transition:
     showing = Showing(f"has stopped {facts.definition.text}", _phase(state, facts))
     if facts.lock.failures:
         showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
-    resting = Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL))
+    resting = Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL))
     if decision := _giving_back(resting, facts):
         is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
         return obedience.without_work(decision, facts) if is_stalled else decision
-    state = State(state.mode, facts.now_s, stopped_s=state.stopped_s)
+    state = RuleState(state.mode, facts.now_s, stopped_s=state.stopped_s)
     if facts.must_end:
         return Transition(Mode.ENDED, state, "ends, because it was asked to")
     if facts.pending:
@@ -184,18 +186,18 @@ def releasing(state: State, facts: Facts) -> Decision | Transition:
     return Transition(Mode.UNFIT, state, "checks its fitness, because the node is clear")
 
 
-def handing_over(state: State, facts: Facts) -> Decision | Transition:
+def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
     if not _can_hand_over(state, facts):
         return Transition(Mode.RELEASING, state, "gives the role back, because it cannot hand it over")
     showing = Showing(f"has stopped {facts.definition.text}", Phase.STOPPING)
-    return obedience.without_work(Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL)), facts)
+    return obedience.without_work(Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL)), facts)
 
 
-def let_go(state: State, facts: Facts) -> Decision | Transition:
+def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     """Give all back, and leave the members alone until `polity service remove` ends this process."""
     text = f"has let go of {facts.definition.text}, which keeps running"
     why = "`polity service remove --keep-running` has not finished"
-    resting = Decision(state, Showing(text, Phase.UNFIT, why, INFO), NO_TIMERS, Wish(Duty.LET_GO))
+    resting = Decision(state, Showing(text, Phase.UNFIT, why, INFO), NO_TIMERS, MemberWish(Duty.LET_GO))
     giving_back = _giving_back(resting, facts)
     if giving_back is None and facts.must_end:
         return Transition(Mode.ENDED, state, "ends, because it was asked to")
@@ -207,7 +209,7 @@ def let_go(state: State, facts: Facts) -> Decision | Transition:
     return decision._replace(answer="" if isinstance(facts.pending.order, LetGo) else why)
 
 
-def ended(state: State, facts: Facts) -> Decision:
+def ended(state: RuleState, facts: Facts) -> Decision:
     """Leave the fence as it is. A person's stop ends with the supervisor, whose next start undoes it."""
     text = f"blocked: {facts.members.stop.left}" if state.stopping.ended.may_run_on else "has ended"
     return Decision(state._replace(stopped_s=0.0), Showing(text), Timers())
@@ -228,7 +230,7 @@ def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
     return None
 
 
-def _can_hand_over(state: State, facts: Facts) -> bool:
+def _can_hand_over(state: RuleState, facts: Facts) -> bool:
     role = facts.role.lease
     if role is None or role.lost or Errand.RELEASE_ROLE in facts.busy:
         return False
@@ -237,13 +239,13 @@ def _can_hand_over(state: State, facts: Facts) -> bool:
     return not (facts.must_end or state.stopped_s or obedience.loses_seat(facts))
 
 
-def _phase(state: State, facts: Facts) -> Phase:
+def _phase(state: RuleState, facts: Facts) -> Phase:
     return Phase.STOPPED if state.stopped_s and facts.role.lease is None else Phase.STOPPING
 
 
-def _with(state: State, ended: Ended) -> State:
+def _with(state: RuleState, ended: Ended) -> RuleState:
     return state._replace(stopping=state.stopping._replace(ended=ended))
 
 
-def _without_order(state: State) -> State:
+def _without_order(state: RuleState) -> RuleState:
     return state._replace(stopping=state.stopping._replace(is_for_order=False))

@@ -11,7 +11,7 @@ from polity_cli.units.supervisor.orders import AnyOrder
 from polity_cli.units.supervisor.rules.decision import Errand, Timers
 
 
-class Lease(NamedTuple):
+class LeaseFacts(NamedTuple):
     """The role or the work lock, as its `Holder` sees it."""
 
     name: str
@@ -34,8 +34,8 @@ class Lease(NamedTuple):
         return f"{self.name} (term {self.tenure.term})"
 
 
-class RoleFacts(NamedTuple):
-    lease: Lease | None = None
+class OwnRoleFacts(NamedTuple):
+    lease: LeaseFacts | None = None
     news: str = ""
     """What the run that stands by has last said."""
     is_waiting: bool = False
@@ -50,7 +50,7 @@ class RoleFacts(NamedTuple):
 
 
 class LockFacts(NamedTuple):
-    lease: Lease | None
+    lease: LeaseFacts | None
     lapses: bool
     is_owed: bool
     """Whether this node may have a lock that it must give back once no member is here."""
@@ -97,7 +97,7 @@ class Facts(NamedTuple):
     definition: Definition
     must_end: bool
     members: MemberFacts
-    role: RoleFacts
+    role: OwnRoleFacts
     lock: LockFacts
     timers: TimerFacts
     has_storage: bool
@@ -110,7 +110,7 @@ class Facts(NamedTuple):
     pending: OrderFacts | None
 
     @property
-    def leases(self) -> tuple[Lease, Lease]:
+    def leases(self) -> tuple[LeaseFacts, LeaseFacts]:
         """Role and lock, in a mode that has both."""
         assert self.role.lease is not None
         assert self.lock.lease is not None

@@ -2,7 +2,7 @@
 
 from logging import INFO, WARNING
 
-from polity_cli.units.members.duty import Duty, Wish
+from polity_cli.units.members.duty import Duty, MemberWish
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import ending, obedience, working
 from polity_cli.units.supervisor.rules.decision import (
@@ -11,8 +11,8 @@ from polity_cli.units.supervisor.rules.decision import (
     Decision,
     Errand,
     Remark,
+    RuleState,
     Showing,
-    State,
     Timers,
     Transition,
 )
@@ -20,7 +20,7 @@ from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.wire.report import Phase
 
 
-def after_start_by_person(state: State, facts: Facts) -> State:
+def after_start_by_person(state: RuleState, facts: Facts) -> RuleState:
     """Forget a person's stop once anything has tried to start a service."""
     patrol = facts.members.patrol
     if patrol is not None and 0 < state.stopped_s < patrol.tried_s:
@@ -28,7 +28,7 @@ def after_start_by_person(state: State, facts: Facts) -> State:
     return state
 
 
-def stopped(state: State, facts: Facts) -> Decision | Transition:
+def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
     if transition := _end_or_clear(state, facts):
         return transition
     if not state.stopped_s:
@@ -43,7 +43,7 @@ def stopped(state: State, facts: Facts) -> Decision | Transition:
     return obedience.without_work(decision, facts)
 
 
-def unfit(state: State, facts: Facts) -> Decision | Transition:
+def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
     if transition := _end_or_clear(state, facts):
         return transition
     if trouble := facts.trouble:
@@ -59,7 +59,7 @@ def unfit(state: State, facts: Facts) -> Decision | Transition:
     return obedience.without_work(decision, facts)
 
 
-def standing_by(state: State, facts: Facts) -> Decision | Transition:
+def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.role.lease is not None:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if why := _why_withdraw(facts):
@@ -68,7 +68,7 @@ def standing_by(state: State, facts: Facts) -> Decision | Transition:
     return _patrolling(state, facts, Showing(text)).with_errand(Errand.STAND)
 
 
-def adopting(state: State, facts: Facts) -> Decision | Transition:
+def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
     assert facts.adoption is not None
     if facts.role.lease is not None:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
@@ -80,13 +80,13 @@ def adopting(state: State, facts: Facts) -> Decision | Transition:
     return decision.with_errand(Errand.STAND) if is_ready else decision
 
 
-def withdrawing(state: State, facts: Facts) -> Decision | Transition:
+def withdrawing(state: RuleState, facts: Facts) -> Decision | Transition:
     if Errand.STAND in facts.busy:
         return Decision(state, Showing("stops standing by"), Timers())
     return ending.clear(state, facts, "it has no term")
 
 
-def awaiting_lock(state: State, facts: Facts) -> Decision | Transition:
+def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     role = facts.role.lease
     assert role is not None
     if role.lost:
@@ -111,12 +111,12 @@ def awaiting_lock(state: State, facts: Facts) -> Decision | Transition:
     return obedience.without_work(decision.waking_by(role.deadline_s), facts)
 
 
-def _patrolling(state: State, facts: Facts, showing: Showing) -> Decision:
+def _patrolling(state: RuleState, facts: Facts, showing: Showing) -> Decision:
     errands = (Errand.AWAIT_UNPIN,) if facts.lock.is_kept_for_pin else ()
-    return Decision(state, showing, NO_TIMERS, Wish(Duty.PATROL), errands)
+    return Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL), errands)
 
 
-def _end_or_clear(state: State, facts: Facts) -> Transition | None:
+def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
     if why := _why_clear(facts):
         return ending.clear(state, facts, why)
     if facts.must_end and Errand.NOTE_UNFIT in facts.busy:

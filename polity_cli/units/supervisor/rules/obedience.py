@@ -4,7 +4,7 @@ from polity_cli.run.job import Bounds
 from polity_cli.units.supervisor.orders import Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Errand
-from polity_cli.units.supervisor.rules.facts import Facts, Lease
+from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 
 PATIENCE_S = 15.0
 """Enough for an ordinary stop or take-over, and for two queries that time out."""
@@ -37,7 +37,7 @@ def without_work(decision: Decision, facts: Facts) -> Decision:
     return replacing(decision, facts, facts.role.lease)
 
 
-def replacing(decision: Decision, facts: Facts, *leases: Lease) -> Decision:
+def replacing(decision: Decision, facts: Facts, *leases: LeaseFacts) -> Decision:
     """Execute the new program once these leases and the timers would outlast its start."""
     assert facts.pending is not None
     order, _, error = facts.pending
@@ -61,7 +61,7 @@ def loses_seat(facts: Facts) -> bool:
     return isinstance(order, Replace) and facts.role.lease.seat > order.seats
 
 
-def has_time_for(order: Replace, lease: Lease, now_s: float) -> bool:
+def has_time_for(order: Replace, lease: LeaseFacts, now_s: float) -> bool:
     """Return whether the new program would start before its deadline."""
     return not lease.has_deadline or lease.deadline_s >= now_s + needed_s(order, lease.bounds)
 

@@ -9,9 +9,9 @@ from math import inf
 
 from polity_cli.run import disk_pins, reasons
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import Duty, Wish
-from polity_cli.units.members.judge import Ending
-from polity_cli.units.members.starts import Progress, Stage, Step
+from polity_cli.units.members.duty import Duty, MemberWish
+from polity_cli.units.members.judge import UnitEnding
+from polity_cli.units.members.starts import Stage, StartProgress, StartStep
 from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, ending, obedience
@@ -21,24 +21,24 @@ from polity_cli.units.supervisor.rules.decision import (
     Errand,
     Readiness,
     Remark,
+    RuleState,
     Showing,
-    State,
     Stopping,
     Timers,
     Transition,
 )
-from polity_cli.units.supervisor.rules.facts import Facts, Lease
+from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 from polity_cli.wire.report import Phase
 
 _TIMERS_POLL_S = 0.02
 """How often to check whether the addresses are renewed, and to repeat what systemd has refused."""
 
 
-def begin(state: State, facts: Facts) -> Transition:
+def begin(state: RuleState, facts: Facts) -> Transition:
     """Begin the work, with role and lock."""
     role, lock = facts.leases
     now_s = facts.members.now_s
-    progress = state.progress if facts.adoption else Progress.all_due(facts.definition.units, now_s)
+    progress = state.progress if facts.adoption else StartProgress.all_due(facts.definition.units, now_s)
     deed = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
     if disk_pins.is_disk_pin(lock.tenure):
         deed = "starts only the layers of its disk, because it is pinned"
@@ -46,25 +46,25 @@ def begin(state: State, facts: Facts) -> Transition:
             progress = progress.marked(unit, Stage.WANTED, now_s)
     return Transition(
         Mode.PINNED if lock.tenure.is_pinned else Mode.RUNNING,
-        State(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
+        RuleState(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
         f"may start, because it has the work lock (term {lock.tenure.term})",
         (Remark(INFO, f"{role.tenure.holder} holds {role.text}, and {deed}"),),
     )
 
 
-def running(state: State, facts: Facts) -> Decision | Transition:
+def running(state: RuleState, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
-    step = Step(state.progress)
-    if facts.members.look is not None and facts.members.is_current:
-        step = starts.next_step(state.progress, facts.members.look, facts.members)
-        state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.look))
+    step = StartStep(state.progress)
+    if facts.members.snapshot is not None and facts.members.is_current:
+        step = starts.next_step(state.progress, facts.members.snapshot, facts.members)
+        state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.snapshot))
     if transition := _loss_or_end(state, facts) or _failure(state, facts):
         return transition
     if lock.tenure.is_pinned:
         why = "drops its deadline, because a quorum has shown the pin"
         remarks = (Remark(INFO, f"{role.name} is pinned"),)
         return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, remarks)
-    if step.end is not None and step.end.ending is Ending.STOPPED:
+    if step.end is not None and step.end.ending is UnitEnding.STOPPED:
         return ending.stop_work(state, facts, ending.ASKED, "a person has stopped a member")
     if step.end is not None:
         state = state._replace(readiness=_readiness(state.readiness, step, facts))
@@ -72,10 +72,10 @@ def running(state: State, facts: Facts) -> Decision | Transition:
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
     decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
-    look = facts.members.look
-    if look is not None and starts.is_stopped_for_job(step.progress, look):
+    snapshot = facts.members.snapshot
+    if snapshot is not None and starts.is_stopped_for_job(step.progress, snapshot):
         decision = decision._replace(
-            checking=None, showing=decision.showing._replace(is_down=look.is_stopped)
+            checking=None, showing=decision.showing._replace(is_down=snapshot.is_stopped)
         )
     if not lacks_lease:
         return _obeying(decision, facts)
@@ -84,7 +84,7 @@ def running(state: State, facts: Facts) -> Decision | Transition:
     return decision.with_errand(Errand.RESTORE_LEASE) if is_safe else decision
 
 
-def pinned(state: State, facts: Facts) -> Decision | Transition:
+def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
     if transition := _loss_or_end(state, facts):
         return transition
@@ -98,14 +98,14 @@ def pinned(state: State, facts: Facts) -> Decision | Transition:
     if _may_unpin(role, lock):
         timers = timers._replace(fence_s=lock.deadline_s)
         if facts.timers.is_armed:
-            due = state._replace(progress=Progress.all_due(facts.definition.units, facts.members.now_s))
+            due = state._replace(progress=StartProgress.all_due(facts.definition.units, facts.members.now_s))
             why = "has a deadline again, because a quorum has shown the end of the pin"
             return Transition(Mode.RUNNING, due, why, (Remark(INFO, f"{role.name} is pinned no longer"),))
-    step = Step(state.progress)
-    if facts.members.look is not None and facts.members.is_current:
-        step = starts.next_pinned_step(state.progress, facts.members.look, facts.members.now_s)
+    step = StartStep(state.progress)
+    if facts.members.snapshot is not None and facts.members.is_current:
+        step = starts.next_pinned_step(state.progress, facts.members.snapshot, facts.members.now_s)
     if _may_unpin(role, lock) and facts.timers.wanted != timers:
-        # An earlier look could show a unit as running that a person has stopped under the pin.
+        # An earlier snapshot could show a unit as running that a person has stopped under the pin.
         step = step._replace(wish=step.wish._replace(looks_again=True))
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned)
     if lock.tenure.is_pinned:
@@ -115,12 +115,12 @@ def pinned(state: State, facts: Facts) -> Decision | Transition:
     return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
 
 
-def _may_unpin(role: Lease, lock: Lease) -> bool:
+def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:
     """Return whether the pin is over, and a deadline would stop no work."""
     return not lock.tenure.is_pinned and lock.is_fresh and role.is_fresh and role.other_tenure is None
 
 
-def _loss_or_end(state: State, facts: Facts) -> Transition | None:
+def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
     role, lock = facts.leases
     if why := role.lost or (lock.lost and reasons.LOCK_LOST + lock.lost):
         text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
@@ -130,7 +130,7 @@ def _loss_or_end(state: State, facts: Facts) -> Transition | None:
     return None
 
 
-def _failure(state: State, facts: Facts) -> Transition | None:
+def _failure(state: RuleState, facts: Facts) -> Transition | None:
     if facts.role.unhealthy:
         return ending.fail(state, facts, facts.role.unhealthy)
     if facts.trouble:
@@ -138,7 +138,9 @@ def _failure(state: State, facts: Facts) -> Transition | None:
     return None
 
 
-def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settled: bool) -> Decision:
+def _working(
+    state: RuleState, facts: Facts, step: StartStep, timers: Timers, *, is_settled: bool
+) -> Decision:
     """Return the decision for a step of the members. `is_settled` says that the mode fits the lock."""
     _, lock = facts.leases
     members = facts.members
@@ -157,7 +159,7 @@ def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settl
         state,
         showing,
         timers,
-        members=step.wish._replace(since_s=since_s) if has_permit else Wish(),
+        members=step.wish._replace(since_s=since_s) if has_permit else MemberWish(),
         checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
         remarks=(Remark(WARNING, step.warning),) if step.warning else (),
     )
@@ -168,15 +170,15 @@ def _working(state: State, facts: Facts, step: Step, timers: Timers, *, is_settl
     return decision
 
 
-def _readiness(earlier: Readiness, step: Step, facts: Facts) -> Readiness:
-    """Derive the start period from when each member last started, whoever has started it."""
-    look = facts.members.look
-    if look is None:
+def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
+    """Derive the start period from when each member last started, also if polity did not start it."""
+    snapshot = facts.members.snapshot
+    if snapshot is None:
         return earlier
     asked_s = facts.members.now_s if step.wish.starts else 0.0
-    started_s = max(earlier.started_s, asked_s, look.latest_s("Condition", "ActiveEnter"))
+    started_s = max(earlier.started_s, asked_s, snapshot.latest_s("Condition", "ActiveEnter"))
     # A restart begins with a stop, during which the checks fail already.
-    changed_s = max(earlier.changed_s, started_s, look.latest_s("ActiveExit"))
+    changed_s = max(earlier.changed_s, started_s, snapshot.latest_s("ActiveExit"))
     passed_s = changed_s if facts.job.health is None else max(earlier.passed_s, facts.passed_s)
     up_since_s = earlier.up_since_s if started_s == earlier.started_s else inf
     return Readiness(changed_s, passed_s, started_s, up_since_s)
@@ -187,9 +189,9 @@ def _checking(readiness: Readiness, facts: Facts) -> Checking:
     return Checking(readiness.changed_s, readiness.passed_s >= readiness.changed_s, may_count)
 
 
-def _showing(state: State, readiness: Readiness, facts: Facts) -> Showing:
+def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Showing:
     role, _ = facts.leases
-    look = facts.members.look
+    snapshot = facts.members.snapshot
     text = f"runs {facts.definition.text} for {role.text}"
     if state.mode is Mode.PINNED:
         text += ", pinned"
@@ -198,25 +200,28 @@ def _showing(state: State, readiness: Readiness, facts: Facts) -> Showing:
         return Showing(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
     if facts.members.is_silent:
         return Showing(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
-    if look is None:
+    if snapshot is None:
         return Showing(text)
-    why = look.why_not_up or _why_not_ready(state, readiness, facts)
+    why = snapshot.why_not_up or _why_not_ready(state, readiness, facts)
     is_at_rest = all(mark.stage is Stage.DUE for mark in state.progress.marks.values())
     return Showing(
         text,
         Phase.STARTING if why else Phase.UP,
         why,
-        without_mount=look.without_mount,
-        is_down=state.mode is Mode.PINNED and is_at_rest and look.is_stopped and not look.without_mount,
-        missing_layer=look.missing_layer if state.mode is Mode.PINNED else "",
+        without_mount=snapshot.without_mount,
+        is_down=state.mode is Mode.PINNED
+        and is_at_rest
+        and snapshot.is_stopped
+        and not snapshot.without_mount,
+        missing_layer=snapshot.missing_layer if state.mode is Mode.PINNED else "",
     )
 
 
-def _why_not_ready(state: State, readiness: Readiness, facts: Facts) -> str:
+def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
     """Return why the members are not up although all units run, or ""."""
     if not facts.members.are_addresses_set:
         return "an address is not set"
-    if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two looks
+    if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two snapshots
         return "a member was restarted"
     if state.mode is Mode.RUNNING and readiness.passed_s < readiness.changed_s:
         return "no health check has passed since the latest start"

@@ -15,11 +15,11 @@ from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.fences.watchdog import WatchdogFence
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor import replacement
-from polity_cli.units.supervisor.node import Node
+from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.supervisor.supervisor import Supervisor
 from tests.simulation.runs.process import Process, current
-from tests.simulation.runs.tied.stand_ins import Control, Upkeep
+from tests.simulation.runs.tied.stand_ins import Control, TieInspector
 from tests.simulation.runs.tied.threads import Waker
 
 START_S = 3.5
@@ -137,13 +137,13 @@ class Program:
         self.waker = Waker(environment.machines, self._net)
         self._control = Control(self)
         with suppress(PolityError), Client(settings) as client:
-            node = Node(
+            node = NodeParts(
                 job=machine.job,
                 definition=machine.definition,
                 client=client,
                 load_settings=lambda: settings,
                 group=Group(machine.tie, machine.definition, self.waker.wake),
-                upkeep=Upkeep(),
+                upkeep=TieInspector(),
                 fences=fences_of(machine.tie) | {Fence.WATCHDOG: WatchdogFence(machine.watchdog)},
                 control=self._control,
                 waker=self.waker,

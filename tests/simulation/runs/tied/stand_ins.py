@@ -1,7 +1,7 @@
 """The parts of a supervisor that need the kernel. Each class replaces the shipped one of its name."""
 
 from polity_cli.run import reasons
-from polity_cli.units.supervisor.orders import Orders
+from polity_cli.units.supervisor.orders import OrderInbox
 from tests.simulation.runs.process import current
 
 
@@ -9,7 +9,7 @@ def _do_nothing(*_, **__):
     pass
 
 
-class Upkeep:
+class TieInspector:
     begin = check_fit = _do_nothing
 
 
@@ -28,7 +28,7 @@ class Control:
     start = publish = _do_nothing
 
     def __init__(self, program):
-        self.orders = Orders()
+        self.orders = OrderInbox()
         self._program = program
 
     def execute(self, order, inheritance, report):

@@ -6,7 +6,7 @@ from signal import SIGKILL, SIGTERM
 import pytest
 
 from polity_cli.errors import Unfit
-from polity_cli.system.systemd_signals import Kind
+from polity_cli.system.systemd_signals import SignalKind
 from tests.simulator.systemd import External, Mount, Service, Unit, jobs, transaction
 from tests.simulator.systemd.comparison.cast import Cast
 from tests.simulator.systemd.comparison.model_stage import ModelStage
@@ -89,7 +89,7 @@ def test_a_hook_sees_the_states_that_one_signal_sums_up(stage):
     stage.systemd.subscribe(signals.append)
     stage.play("kill --signal=KILL web")
     assert states == ["failed", "auto-restart"]
-    assert [signal.kind for signal in signals] == [Kind.MAIN_PID, Kind.UNIT_STATE]
+    assert [signal.kind for signal in signals] == [SignalKind.MAIN_PID, SignalKind.UNIT_STATE]
 
 
 def test_a_caller_that_waits_hears_of_a_failed_start(stage):

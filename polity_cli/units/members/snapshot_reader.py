@@ -1,4 +1,4 @@
-"""Makes the looks of one term: the states of the units, and all else that the rules must know of them."""
+"""Takes the snapshots of one term: the states of the units, and all else that the rules must know of them."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -8,11 +8,11 @@ from time import monotonic
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units import job_lock
-from polity_cli.units.members.look import Look
 from polity_cli.units.members.members import Members
-from polity_cli.units.members.observer import Observer
 from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import awaits_restart, is_running, is_up, stop_began_s, time_of
+from polity_cli.units.members.unit_watcher import UnitWatcher
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
 _OF_NEEDS = (
@@ -21,53 +21,55 @@ _OF_NEEDS = (
 )
 
 
-class Lookout:
-    def __init__(self, members: Members, observer: Observer) -> None:
+class SnapshotReader:
+    def __init__(self, members: Members, watcher: UnitWatcher) -> None:
         self._members = members
         self._definition = members.definition
-        self._observer = observer
-        self._latest: Look | None = None
+        self._watcher = watcher
+        self._latest: UnitSnapshot | None = None
         self._well_s: dict[str, float] = {}
         """When each service was last seen to be up."""
         self._listed: list[str] = []
         self._job_until_s = 0.0
 
-    def look(self, since_s: float) -> Look:
-        """Look at the units. For `since_s`, see `Wish`. Raises Unfit, OSError."""
+    def look(self, since_s: float) -> UnitSnapshot:
+        """Look at the units. For `since_s`, see `MemberWish`. Raises Unfit, OSError."""
         began_s = monotonic()
         job_before_s = self._look_for_job()
-        states = self._observer.look()
+        states = self._watcher.look()
         job_until_s = max(job_before_s, self._look_for_job())
         self._list_for_last_resort()
         if self._latest is None or states is not self._latest.states:
             self._well_s |= {unit: began_s for unit in self._definition.services if is_up(states[unit])}
             jobs = self._jobs(states)
             needs = self._failed_needs(states, jobs, since_s)
-            self._latest = Look(self._definition, states, {}, jobs, needs, self._hidden(states))
+            self._latest = UnitSnapshot(self._definition, states, {}, jobs, needs, self._hidden(states))
         sights = {name: self._members.sight(name, state) for name, state in states.items()}
         return self._latest._replace(sights=sights, job_until_s=job_until_s)
 
-    def last_look(self, states: Mapping[str, State], since_s: float) -> Look:
+    def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
         sights = dict.fromkeys(states, Sight())
         latest = self._latest
         if latest is None or latest.states != states:
             jobs = self._jobs(states)
-            latest = Look(self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ())
+            latest = UnitSnapshot(
+                self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ()
+            )
         return latest._replace(sights=sights, job_until_s=self._look_for_job())
 
     def _look_for_job(self) -> float:
-        """Return `Look.job_until_s`. A job that was killed has left no time, and counts as ending now."""
+        """Return `job_until_s`. A job that was killed has left no time, and counts as ending now."""
         until_s = job_lock.held_until_s(self._members.tie)
         if until_s < self._job_until_s == inf:
             self._job_until_s = monotonic()
-            self._observer.wake()  # the signal of its last start may still be on its way
+            self._watcher.wake()  # the signal of its last start may still be on its way
         self._job_until_s = max(self._job_until_s, until_s)
         return self._job_until_s
 
     def _list_for_last_resort(self) -> None:
         if self._members.names != self._listed:
-            with suppress(OSError):  # the next look tries again
+            with suppress(OSError):  # the next snapshot tries again
                 self._members.list_for_last_resort()
                 self._listed = self._members.names
 

@@ -6,7 +6,7 @@ from time import monotonic
 
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
-from polity_cli.system.systemd_signals import Kind, Listener, Signal
+from polity_cli.system.systemd_signals import Listener, Signal, SignalKind
 from polity_cli.units.members.members import Members
 
 _SHORTEST_PAUSE_S = 0.02
@@ -16,8 +16,8 @@ _BACKSTOP_S = 120.0
 """The age at which states are read again, in case a signal was lost."""
 
 
-class Observer:
-    """Callers alternate between `look` and `wait`. Without systemd's signals, each look asks systemd."""
+class UnitWatcher:
+    """Callers alternate between `look` and `wait`. Without systemd's signals, each poll asks systemd."""
 
     def __init__(self, members: Members, listener: Listener) -> None:
         self._members = members
@@ -27,7 +27,7 @@ class Observer:
         self._valid_until_s = -inf
         self._changed_s = monotonic()
         self._woken = Stop()
-        self._heard: dict[tuple[str, Kind], bytes] = {}
+        self._heard: dict[tuple[str, SignalKind], bytes] = {}
         listener.subscribe(self._on_systemd_signal)
 
     def look(self) -> dict[str, State]:
@@ -39,12 +39,12 @@ class Observer:
             return self._states
 
     def wait(self, stop: Stop) -> None:
-        """Sleep until a member may have changed since the last look, or until `stop` is set."""
+        """Sleep until a member may have changed since the last poll, or until `stop` is set."""
         pause_s = _LONGEST_PAUSE_S if self._listener.is_connected else pause_since(self._changed_s)
         Stop(stop, self._woken).wait(pause_s)
 
     def wake(self) -> None:
-        """End the wait, and have the next look ask systemd. Never blocks."""
+        """End the wait, and have the next poll ask systemd. Never blocks."""
         self._woken.set()
 
     def _read(self) -> None:
@@ -62,7 +62,7 @@ class Observer:
 
     def _on_systemd_signal(self, signal: Signal) -> None:
         if not signal.unit:
-            # Any job or reload may have bound a new follower to a member. That can wait for the next look.
+            # Any job or reload may have bound a new follower to a member. That can wait for the next poll.
             self._valid_until_s = -inf
             return
         if signal.unit not in self._members.names:

@@ -1,4 +1,4 @@
-"""What one look has shown of a tie's units, and what follows from that alone. These rules are pure."""
+"""What one snapshot has shown of a tie's units, and what follows from that alone. These rules are pure."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -11,8 +11,8 @@ from polity_cli.units.members.sight import Sight
 from polity_cli.units.members.states import awaits_restart, is_dying, is_running, is_task, time_of
 
 
-class Look(NamedTuple):
-    """The look of a holder. It is not atomic: systemd answers for one unit after the other."""
+class UnitSnapshot(NamedTuple):
+    """The snapshot of a holder. It is not atomic: systemd answers for one unit after the other."""
 
     definition: Definition
     states: Mapping[str, State]
@@ -110,7 +110,7 @@ def _recurs(follower: State) -> bool:
 
 
 class Patrol(NamedTuple):
-    """The look of a node on which no member should be."""
+    """The snapshot of a node on which no member should be."""
 
     stray: str = ""
     """What is here all the same. It is "" also if systemd cannot be asked, so that is no proof."""
