@@ -48,6 +48,7 @@ nav:
       - http.md
       - maintenance.md
       - upgrading.md
+      - snapshots.md
       - nodes.md
       - electorate.md
       - security.md
