@@ -25,7 +25,7 @@ LAYERS = [
     ["config", "wire"],
     ["serf"],
     ["consensus", "system"],
-    ["errors", "version"],
+    ["errors", "hints", "version"],
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 

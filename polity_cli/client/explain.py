@@ -17,10 +17,14 @@ from polity_cli.errors import (
     RoleUnfilled,
     SlotTaken,
 )
+from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
-TRY_AGAIN = "this command cannot take effect later, so it is safe to try again; see `polity voters`"
+TRY_AGAIN = Hint(
+    "this command cannot take effect later, so it is safe to try again; see `polity voters`",
+    for_library="this call cannot take effect later, so it is safe to try again; see `polity voters`",
+)
 
 
 def error_of(
@@ -88,9 +92,14 @@ def error_of(
             return OutcomeUnknown(
                 f"it is not known whether the {doing} for {role} took effect{why}",
                 # A query alone does not settle it, as its quorum may consist of voters that recorded nothing.
-                hint="some voters may have recorded it, and a later command may still complete it. Ask "
-                f"`polity who {shell_word(role)}` once {electorate.current.q} voters answer; if that shows "
-                "no change, running the same command again settles it",
+                hint="some voters may have recorded it, and "
+                + Hint(
+                    "a later command may still complete it",
+                    for_library="a later operation may still complete it",
+                )
+                + f". Ask `polity who {shell_word(role)}` once {electorate.current.q} voters answer; "
+                "if that shows no change, "
+                + Hint("running the same command again settles it", for_library="the same call settles it"),
             )
     return None
 

@@ -14,6 +14,7 @@ from polity_cli.consensus.listing import Listing
 from polity_cli.consensus.survey import Head
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, Received
@@ -69,7 +70,11 @@ def learn_electorate(
     raise NoQuorum(
         NOBODY_ANSWERED,
         hint="check with `polity doctor` that voters run (the hook in Serf's configuration, or an "
-        "agent), and that --namespace (POLITY_NAMESPACE) is theirs",
+        "agent), and "
+        + Hint(
+            "that --namespace (POLITY_NAMESPACE) is theirs",
+            for_library="that namespace= (POLITY_NAMESPACE) is theirs",
+        ),
     )
 
 

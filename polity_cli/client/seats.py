@@ -13,6 +13,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
 from polity_cli.errors import BadInput, Busy, LostElection, NotFounded
+from polity_cli.hints import Hint
 from polity_cli.system.clock import Deadline
 
 
@@ -60,7 +61,8 @@ def check_seats(role: str, seats: int, slot: str = "") -> None:
         )
     if seats > 1 and slot:
         raise BadInput(
-            "a slot is used once, so it cannot have several holders", hint="give either a slot or --max"
+            "a slot is used once, so it cannot have several holders",
+            hint=Hint("give either a slot or --max", for_library="give either slot or max"),
         )
     if (excess := len(seat_name(role, seats).encode()) - MAX_ROLE_BYTES) > 0:
         unit = "byte" if excess == 1 else "bytes"
@@ -136,7 +138,13 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
     text = f"all {len(seating.seats)} seats of {role} are taken"
     others = [seat for seat in held if seat.tenure.holder != session.node]
     if not others:
-        return Busy(f"{text} by runs on {session.node}", hint="with --wait, a run waits for its turn")
+        return Busy(
+            f"{text} by runs on {session.node}",
+            hint=Hint(
+                "with --wait, a run waits for its turn",
+                for_library="with wait=True, a block waits for its turn",
+            ),
+        )
     members = session.last_members or session.members()
     gone = [seat for seat in others if gone_word(seat.tenure, members)]
     text += f": {', '.join(str(seat.tenure.holder) for seat in held)}"

@@ -7,6 +7,7 @@ from contextlib import suppress
 from errno import EDQUOT, ENOSPC
 
 from polity_cli.errors import BadConfiguration
+from polity_cli.hints import Hint
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -28,7 +29,10 @@ def unwritable(path: str, error: OSError) -> BadConfiguration:
     if error.errno in (ENOSPC, EDQUOT):
         hint = "free some space, but keep the ledger"
     else:
-        hint = "run the command as the owner of the folder, or name another with --state-dir"
+        hint = Hint(
+            "run the command as the owner of the folder, or name another with --state-dir",
+            for_library="run the program as the owner of the folder, or name another with state_dir=",
+        )
     return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)
 
 

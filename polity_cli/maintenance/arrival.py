@@ -15,6 +15,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.patience import Obstacle, blocked, soon
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
@@ -24,7 +25,7 @@ from polity_cli.wire.report import LONGEST_START_S, STEADY_S, Phase, WorkReport
 
 REJOIN_S = 45.0
 """A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
-_WAIT_LONGER = "wait longer with --timeout. `polity status` shows how far the service is"
+_WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows how far the service is"
 
 
 class Arrival:
@@ -90,13 +91,13 @@ class Arrival:
         if self.is_steady:
             return None
         if self.is_up:
-            return Obstacle(f"checking that {self.seat} stays up on {tenure.holder}", _WAIT_LONGER)
+            return Obstacle(f"checking that {self.seat} stays up on {tenure.holder}", _WAIT_FOR_START)
         lock = session.tenure_of(lock_of(self.seat), deadline=soon())
         if lock.holder is not None and lock.holder != tenure.holder:
             self._up_by = None
             return blocked(self.seat, lock.holder)
         where = f" on {tenure.holder}" if tenure.holder else ""
-        return Obstacle(f"{self.seat} is not up yet{where}", _WAIT_LONGER)
+        return Obstacle(f"{self.seat} is not up yet{where}", _WAIT_FOR_START)
 
     def _enter(self, session: Session, tenure: Tenure) -> None:
         """Begin to watch a new term."""

@@ -11,6 +11,7 @@ from polity_cli.consensus.places import is_place
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.moved_services import MovedServices, way_back
 from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.run.handover import wait_for_runs
@@ -117,7 +118,7 @@ class LeavingCommands:
         self._services.fail(role, f"no standby has started {role}")
 
     def _leaving(self, role: str) -> Obstacle:
-        return Obstacle(f"{role} is leaving {self._node}", hint="wait longer with --timeout")
+        return Obstacle(f"{role} is leaving {self._node}", hint=WAIT_LONGER)
 
 
 def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:

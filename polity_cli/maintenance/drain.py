@@ -15,6 +15,7 @@ from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, Pinned
+from polity_cli.hints import Hint
 from polity_cli.maintenance.admission import DrainAdmission
 from polity_cli.maintenance.evacuation import DrainRequest, Evacuation, check_none_elected
 from polity_cli.maintenance.moved_services import MovedServices
@@ -88,7 +89,15 @@ class Drain:
         known |= {tenure.holder for tenure in tenures.values() if tenure.holder and not tenure.is_paused}
         self.node = _node_named(session, self.node, known)
         if not self._force:
-            check_dispensable(session, self.node, NOT_DRAINED, ". --force moves the work all the same")
+            check_dispensable(
+                session,
+                self.node,
+                NOT_DRAINED,
+                Hint(
+                    ". --force moves the work all the same",
+                    for_library=". force=True moves the work all the same",
+                ),
+            )
 
     # The fake for users' tests replaces these parts (`testing/maintenance.py`).
 

@@ -17,6 +17,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
+from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.arrival import Arrival
 from polity_cli.maintenance.departures import Departure, LeavingCommands
 from polity_cli.maintenance.moved_services import MovedServices
@@ -30,7 +31,10 @@ from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 
-_MOVE_ELECTED = "give each role to another node with `polity transfer`, or empty them with --force"
+_MOVE_ELECTED = Hint(
+    "give each role to another node with `polity transfer`, or empty them with --force",
+    for_library="give each role to another node with `polity transfer`, or empty them with force=True",
+)
 
 
 class DrainRequest(NamedTuple):
@@ -140,7 +144,11 @@ class Evacuation:
             return self._refuse_elected(session, elected)
         return Obstacle(
             f"{self._node} is drained, but {'; '.join(waits)}",
-            hint="wait longer with --timeout, or start a standby. --force stops what still runs",
+            hint=WAIT_LONGER
+            + Hint(
+                ", or start a standby. --force stops what still runs",
+                for_library=", or start a standby. force=True stops what still runs",
+            ),
         )
 
     def _services_in_use(

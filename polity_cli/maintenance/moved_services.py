@@ -87,7 +87,7 @@ class MovedServices:
                 return None
             if is_last or not arrival.is_up:
                 text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"
-                return Obstacle(text, f"{obstacle.hint}. {way_back(self._node)}")
+                return Obstacle(text, obstacle.hint + f". {way_back(self._node)}")
         return None
 
     def adopt_earlier_moves(self, session: Session) -> None:

@@ -36,7 +36,7 @@ def check_dispensable(session: Session, node: str, state: str, more_hint: str = 
     if not (electorate.is_joint or electorate.is_quorum(others)):
         raise StillWorking(
             f"{node} {state}: no quorum is possible without it",
-            hint=f"add voters first, so that the others are a quorum without this node{more_hint}",
+            hint="add voters first, so that the others are a quorum without this node" + more_hint,
         )
 
 

@@ -12,6 +12,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import ElectionAborted, NoQuorum, OutcomeUnknown, PolityError, SerfError, StillWorking
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.stop import Stop
 
@@ -33,7 +34,7 @@ class Obstacle(NamedTuple):
 def blocked(seat: str, node: str) -> Obstacle:
     return Obstacle(
         f"the work of {seat} may still be on {node}",
-        hint="wait longer with --timeout. `polity status` shows what is left there",
+        hint=WAIT_LONGER + ". `polity status` shows what is left there",
     )
 
 

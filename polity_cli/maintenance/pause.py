@@ -17,6 +17,7 @@ from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenur
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
+from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import AT_WORK, supervisors_of, unpin_words
 from polity_cli.run import disk_pins, pins, reasons
@@ -26,8 +27,6 @@ from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import Phase, WorkReport
-
-_WAIT_LONGER = "wait longer with --timeout"
 
 
 class Pause:
@@ -69,7 +68,10 @@ class Pause:
         self.role, outcome = session.who_is_meant(self.role, deadline=soon())
         if answered(self.role, outcome, session.electorate()).is_unused and not self._force:
             error = never_held(self.role)
-            error.hint += "; --force pauses a role before its first run"
+            error.hint += Hint(
+                "; --force pauses a role before its first run",
+                for_library="; force=True pauses a role before its first run",
+            )
             raise error
         for seat in (self.role, *_further_seats(session, self.role, 1, soon())):
             pins.check_unpinned(session, seat, soon())
@@ -112,7 +114,8 @@ class Pause:
                 slot = f" for the slot {held.slot}" if has_slot else ""
                 return Obstacle(
                     f"{seat} is not paused: {held.holder} still runs it{slot}",
-                    hint=f"{_WAIT_LONGER}. --force stops the work",
+                    hint=WAIT_LONGER
+                    + Hint(". --force stops the work", for_library=". force=True stops the work"),
                 )
         outcome = session.transfer(
             seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
@@ -121,7 +124,7 @@ class Pause:
 
     def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
         if not tenure.is_paused:
-            return Obstacle(f"{seat} is not paused: it is changing hands", hint=_WAIT_LONGER)
+            return Obstacle(f"{seat} is not paused: it is changing hands", hint=WAIT_LONGER)
         self.paused[seat] = tenure
         return None
 
@@ -179,7 +182,7 @@ def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None
     if not wait.left_s:
         return None
     where = f" on {wait.node}" if wait.node else ""
-    return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=_WAIT_LONGER)
+    return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=WAIT_LONGER)
 
 
 def _tied_work_left(session: Session, seat: str) -> Obstacle | None:

@@ -19,7 +19,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.maintenance import pin_cases
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
-from polity_cli.maintenance.pin_cases import AT_WORK, WAIT_LONGER, Case, supervisors_of, unpin_words
+from polity_cli.maintenance.pin_cases import AT_WORK, WAIT_FOR_NODE, Case, supervisors_of, unpin_words
 from polity_cli.run import disk_pins, pins
 from polity_cli.wire.mirrors import has_mirror
 from polity_cli.wire.report import Origin, Phase, WorkReport
@@ -103,7 +103,7 @@ class Pinning:
         if not (disk_pins.is_request(case.role) and case.role.holder == node):
             outcome = disk_pins.request(session, seat, case.role, node, pins.logged(self._reason), soon())
             decided(session, Purpose.TRANSFER, seat, outcome)
-        return Obstacle(f"{node} has not taken {seat} yet", hint=WAIT_LONGER)
+        return Obstacle(f"{node} has not taken {seat} yet", hint=WAIT_FOR_NODE)
 
     def _confirm(self, session: Session, case: Case) -> Obstacle | None:
         """Note the seat as pinned, once its node has acted on the pin."""
@@ -112,7 +112,7 @@ class Pinning:
         if not _is_in_force(session, seat, case.lock):
             return Obstacle(
                 f"the holder of {seat} has not confirmed the pin",
-                hint=f"{WAIT_LONGER}. Until `polity unpin`, no other node takes over",
+                hint=WAIT_FOR_NODE + ". Until `polity unpin`, no other node takes over",
             )
         if disk_pins.is_disk_pin(case.lock) and self._roles:
             work = _holder_report(session, seat, case.lock)
@@ -162,7 +162,7 @@ def _await_disk(case: Case, work: WorkReport) -> Obstacle | None:
         return None
     text = f"{case.seat} is pinned to {node}, but {work.missing_layer} is not up"
     if not work.is_down:
-        return Obstacle(f"{text} yet", hint=WAIT_LONGER)
+        return Obstacle(f"{text} yet", hint=WAIT_FOR_NODE)
     raise StillWorking(
         text,
         hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node has the disk "
@@ -195,7 +195,7 @@ class Unpinning:
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
         """End a request, restore a pause, and end the pin. In this order, no service starts in between."""
-        changing_hands = Obstacle(f"{seat} is changing hands", hint=WAIT_LONGER)
+        changing_hands = Obstacle(f"{seat} is changing hands", hint=WAIT_FOR_NODE)
         role = _settled(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)

@@ -12,13 +12,14 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import StillWorking
+from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.patience import Obstacle, blocked, soon
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work, strays
 from polity_cli.wire.report import STEADY_S, Origin, Phase, WorkReport
 
 AT_WORK = (Phase.STARTING, Phase.UP)
-WAIT_LONGER = "wait longer with --timeout; `polity status` shows what the node does"
+WAIT_FOR_NODE = WAIT_LONGER + "; `polity status` shows what the node does"
 
 
 class Case(NamedTuple):
@@ -31,7 +32,7 @@ class Case(NamedTuple):
 
     @property
     def changing_hands(self) -> Obstacle:
-        return Obstacle(f"{self.seat} is changing hands", hint=WAIT_LONGER)
+        return Obstacle(f"{self.seat} is changing hands", hint=WAIT_FOR_NODE)
 
     @property
     def seats(self) -> int:
@@ -113,11 +114,14 @@ def obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle | 
     is_elsewhere = on not in (None, lock.holder)
     # A pin would leave the later members down. And a start that fails frees the role for another node.
     if (work.is_starting or is_elsewhere) and work.phase_s < STEADY_S:
-        return Obstacle(f"{seat} is starting on {lock.holder}", hint=WAIT_LONGER)
+        return Obstacle(f"{seat} is starting on {lock.holder}", hint=WAIT_FOR_NODE)
     if is_elsewhere:
         raise StillWorking(
             f"{seat} runs on {lock.holder}, so it cannot be pinned to {on}",
-            hint="leave out --on, or first transfer or pause the service",
+            hint=Hint(
+                "leave out --on, or first transfer or pause the service",
+                for_library="name no node, or first transfer or pause the service",
+            ),
         )
     return None
 
@@ -165,10 +169,15 @@ def _refusal_of(session: Session, case: Case, node: str) -> StillWorking | None:
         hint = f"while the role is paused, `systemctl start` of its service on {node} only lets it stand by"
     elif work.phase in (Phase.UNFIT, Phase.BLOCKED):
         why = work.why
-        hint = f"run `polity doctor` on {node}, or choose another node with --on"
+        hint = Hint(
+            f"run `polity doctor` on {node}, or choose another node with --on",
+            for_library=f"run `polity doctor` on {node}, or choose another node",
+        )
     elif _is_drained(session, node):
         why = "that node is drained"
-        hint = "undrain it, or choose another node with --on"
+        hint = Hint(
+            "undrain it, or choose another node with --on", for_library="undrain it, or choose another node"
+        )
     else:
         return None
     return StillWorking(f"{case.seat} cannot be pinned to {node}: {why}", hint=hint)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import NoQuorum, Pinned, SerfError
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import balance
 from polity_cli.maintenance.balance import Move
 from polity_cli.maintenance.layout import Layout
@@ -21,7 +22,7 @@ from polity_cli.maintenance.standbys import Standbys, ask_to_renew
 from polity_cli.maintenance.transfer import wait_until_up
 
 _REASON = "moved by `polity rebalance`"
-_WAIT_LONGER = "wait longer with --timeout; repeating the command is safe"
+_WAIT_OR_REPEAT = WAIT_LONGER + "; repeating the command is safe"
 _TERMS_OF_A_START = 2
 """A run that is given a role starts a term of its own. A later term belongs to another start."""
 
@@ -116,14 +117,14 @@ class Rebalance:
             tenure = layout.tenures[seat]
             if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _TERMS_OF_A_START:
                 self._plan = []
-                return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_LONGER)
+                return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_OR_REPEAT)
         return None
 
     def _hand_over(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
         seat = layout.seat_of(move)
         standbys = self._standbys.setdefault(move, Standbys(seat, only=move.target))
         if not standbys.is_one_ready(session, drained=()):
-            return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_LONGER)
+            return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_OR_REPEAT)
         term = layout.tenures[seat].term
         self._transfer = _Transfer(_seat_move(layout, move), term)
         transfer = partial(
@@ -133,11 +134,11 @@ class Rebalance:
             outcome = unless_pinned(session, transfer)(seat, deadline=soon(), retry=False)
         except Pinned:
             self._transfer = None
-            return Obstacle(f"{seat} has just been pinned", hint=_WAIT_LONGER)
+            return Obstacle(f"{seat} has just been pinned", hint=_WAIT_OR_REPEAT)
         decided(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
             self._transfer = None
-            return Obstacle(f"{seat} is changing hands", hint=_WAIT_LONGER)
+            return Obstacle(f"{seat} is changing hands", hint=_WAIT_OR_REPEAT)
         self._plan.remove(move)
         return None
 

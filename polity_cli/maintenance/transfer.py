@@ -12,6 +12,7 @@ from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
+from polity_cli.hints import Hint
 from polity_cli.maintenance.arrival import Arrival, Return
 from polity_cli.maintenance.patience import Obstacle, Patience
 from polity_cli.run.transfer_target import WaiterPresence, standby_on
@@ -48,7 +49,11 @@ def no_standby(role: str, to: str) -> BadInput:
     """Return the refusal of a target on which nothing waits for the role."""
     return BadInput(
         f"no run stands by for {role} on {to}, so after a transfer its work would run nowhere",
-        hint="choose a standby that `polity status` shows, or transfer the role anyway with --force",
+        hint=Hint(
+            "choose a standby that `polity status` shows, or transfer the role anyway with --force",
+            for_library="choose a standby that `polity status` shows, "
+            "or transfer the role anyway with force=True",
+        ),
     )
 
 

@@ -11,6 +11,7 @@ from polity_cli.errors import (
     PolityError,
     Unfit,
 )
+from polity_cli.hints import Hint
 
 
 def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> PolityError:
@@ -26,7 +27,10 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
             return NoQuorum(
                 f"the time was too short for the change of the electorate; {prepared} roles are "
                 f"prepared for it{silent}",
-                hint="run the same command again: it continues from there",
+                hint=Hint(
+                    "run the same command again: it continues from there",
+                    for_library="try again: it continues from there",
+                ),
             )
         case ReconfigurationVerdict.NO_QUORUM if not in_doubt:
             return NoQuorum(
@@ -47,7 +51,10 @@ def change_in_doubt(silent: str = "") -> OutcomeUnknown:
     """The error for a change of the electorate that may still take effect."""
     return OutcomeUnknown(
         f"it is not known whether the change was decided{silent}",
-        hint="run the same command again: it completes the interrupted change, then does the rest",
+        hint=Hint(
+            "run the same command again: it completes the interrupted change, then does the rest",
+            for_library="try again: it completes the interrupted change, then does the rest",
+        ),
     )
 
 

@@ -15,6 +15,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
+from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -53,7 +54,7 @@ def found(
         hint = (
             f"wait until `serf members` shows the others, each with the tag {session.namespace}=voter (see "
             f"`polity serf-config{namespace_words(session.namespace)}`). For a polity with fewer voters, "
-            "give a lower --expect and --min-votes"
+            + Hint("give a lower --expect and --min-votes", for_library="see `polity found --help`")
         )
         raise FoundingRefused(
             f"founding needs at least {expected} voters, but Serf shows {len(candidates)}: {names}",

@@ -5,6 +5,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
+from polity_cli.hints import Hint
 
 # `elect_or_found` imports this late, and by then an upgrade may have replaced the files of a waiting run.
 from polity_cli.membership import founding  # noqa: F401
@@ -214,7 +215,10 @@ def lost_to(
 def run_under_way(role: str, node: str) -> Busy:
     return Busy(
         f"another `polity run` of {role} is under way on {node}",
-        hint="only one can run at a time; with --wait, this one waits for its turn",
+        hint=Hint(
+            "only one can run at a time; with --wait, this one waits for its turn",
+            for_library="only one can run at a time; with wait=True, this one waits for its turn",
+        ),
     )
 
 
@@ -229,5 +233,9 @@ def _busy(role: str, node: str) -> Busy:
     return Busy(
         f"a command may be running for {role} on {node}, started by a `polity run` that is not visible from "
         "here",
-        hint="check other containers; if that run was killed, try again when its lease is over",
+        hint=Hint(
+            "check other containers; if that run was killed, try again when its lease is over",
+            for_library="check other containers; if that process was killed, "
+            "try again when its lease is over",
+        ),
     )

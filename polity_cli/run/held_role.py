@@ -13,6 +13,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
+from polity_cli.hints import Hint
 from polity_cli.run.holder import Holder
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.run_locks import RunLock
@@ -76,7 +77,11 @@ class HeldRole(NamedTuple):
             raise NoQuorum(why)
         raise OutcomeUnknown(
             f"nothing was started for {self.job.role}: {why}",
-            hint=f"the slot {self.job.slot} may count as used now; the same command starts if it does not",
+            hint=Hint(
+                f"the slot {self.job.slot} may count as used now; the same command starts if it does not",
+                for_library=f"the slot {self.job.slot} may count as used now; "
+                "the same hold succeeds if it does not",
+            ),
         )
 
     def due_now(self) -> "HeldRole":

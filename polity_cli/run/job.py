@@ -8,6 +8,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadInput
+from polity_cli.hints import Hint
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.system.clock import DAY_S
 
@@ -90,7 +91,9 @@ class Bounds(NamedTuple):
         if self.grace_s < 2 * self.check_s:
             raise BadInput(
                 f"a grace of {self.grace_s:g} s leaves no room for a confirmation every {self.check_s:g} s",
-                hint="give --grace at least twice --check",
+                hint=Hint(
+                    "give --grace at least twice --check", for_library="make grace_s at least twice check_s"
+                ),
             )
 
 

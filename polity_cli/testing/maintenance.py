@@ -11,6 +11,7 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.consensus.uses import Kind
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.departures import Departure, LeavingCommands
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.evacuation import DrainRequest, Evacuation
@@ -58,7 +59,7 @@ class _FakeObjections(Objections):
         for role, tenure in tenures.items():
             is_stopping = tenure.holder != self._node and self._node in self._blocks.working_nodes(role)
             if is_stopping and self._node in drained:
-                return Obstacle(f"{role} is leaving {self._node}", hint="wait longer with --timeout")
+                return Obstacle(f"{role} is leaving {self._node}", hint=WAIT_LONGER)
         return None
 
     def _stands_by(self, session: Session, role: str) -> bool:
@@ -154,7 +155,7 @@ class FakePause(Pause):
         for seat in self.paused:
             for node in self._blocks.working_nodes(seat):
                 text = f"{seat} is paused, but its work on {node} may still run"
-                return Obstacle(text, hint="wait longer with --timeout")
+                return Obstacle(text, hint=WAIT_LONGER)
         return None
 
 

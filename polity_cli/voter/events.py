@@ -114,7 +114,7 @@ class Voter:
         except LedgerError as error:
             self.failed += 1
             self._log_repeated(
-                logging.ERROR, "did not answer a message", self.failed, f"{error}. {error.hint}"
+                logging.ERROR, "did not answer a message", self.failed, f"{error}. " + error.hint
             )
         return None
 

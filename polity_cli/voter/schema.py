@@ -18,6 +18,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
+from polity_cli.hints import Hint
 from polity_cli.system.clock import sleep
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
@@ -236,7 +237,11 @@ def _enable_wal(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> Non
     if mode != "wal":
         raise LedgerError(
             f"the ledger {path} is on a file system that lacks the shared memory it needs",
-            hint="keep it on a local disk: name another folder with --state-dir or POLITY_STATE_DIR",
+            hint=Hint(
+                "keep it on a local disk: name another folder with --state-dir or POLITY_STATE_DIR",
+                for_library="keep it on a local disk: "
+                "name another folder with state_dir= or POLITY_STATE_DIR",
+            ),
         )
 
 
@@ -332,7 +337,11 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")) or isinstance(error, OSError):
         return LedgerError(
             f"{where} cannot be opened for writing: {error}",
-            hint="check the permissions of its folder, or name another with --state-dir or POLITY_STATE_DIR",
+            hint=Hint(
+                "check the permissions of its folder, or name another with --state-dir or POLITY_STATE_DIR",
+                for_library="check the permissions of its folder, "
+                "or name another with state_dir= or POLITY_STATE_DIR",
+            ),
         )
     if name.startswith("SQLITE_BUSY"):
         return LedgerError(

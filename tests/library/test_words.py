@@ -2,6 +2,7 @@
 
 import ast
 import logging
+import pickle
 import re
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 from polity_cli import BadInput, Polity, PolityError
 from polity_cli.client.library_words import PHRASES, reworded
 from polity_cli.devcluster import wait_for
+from polity_cli.hints import WAIT_LONGER
 from tests.support.imports import PACKAGE, imports
 
 OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
@@ -71,6 +73,8 @@ def texts(node, function=""):
     match node:
         case ast.Expr(value=ast.Constant()):
             return
+        case ast.Call(func=ast.Name(id="Hint"), keywords=[for_library]):
+            yield from texts(for_library.value, function)
         case ast.Constant(value=str(text)):
             yield function, text
         case ast.JoinedStr(values=parts):
@@ -104,7 +108,7 @@ def test_no_text_that_can_reach_a_program_speaks_of_commands(all_texts):
             }
             excused |= excuses
             found += [] if excuses else [f"{file}:{function}: {text}"]
-    assert found == [], "add a phrase to client/library_words.py"
+    assert found == [], "use a Hint, or add a phrase to client/library_words.py"
     assert excused == ONLY_COMMANDS.keys()
 
 
@@ -151,6 +155,13 @@ def test_the_log_of_a_watch_is_reworded(caplog):
         with polity.watch("job"):
             wait_for(lambda: caplog.text, 20, "a warning")
     assert not speaks_of_commands(caplog.text)
+
+
+def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
+    error = PolityError("too slow", hint="first " + WAIT_LONGER + ", then " + WAIT_LONGER)
+    hint = pickle.loads(pickle.dumps(error)).hint
+    assert hint == "first wait longer with --timeout, then wait longer with --timeout"
+    assert reworded(hint) == "first give a longer timeout_s, then give a longer timeout_s"
 
 
 def test_a_role_that_looks_like_an_option_keeps_its_name():

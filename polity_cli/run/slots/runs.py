@@ -21,6 +21,7 @@ from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
+from polity_cli.hints import Hint
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
@@ -29,8 +30,9 @@ from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, utc
 
-SHARED_ROLE_HINT = (
-    "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait"
+SHARED_ROLE_HINT = Hint(
+    "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait",
+    for_library="a role uses each slot once: give this work a role of its own",
 )
 _TENURES_PER_SLOT = 4
 """Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
@@ -385,10 +387,16 @@ def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     why = why_lost(runs, job.slot)
     if not why:
         return None
-    hint = "to run it again, type the line once by hand, with --rerun"
+    hint = Hint(
+        "to run it again, type the line once by hand, with --rerun",
+        for_library="to try again, hold the role without a slot",
+    )
     if runs[0].slot != job.slot:
         dashes = "" if job.role.startswith("-") else " --"  # such a name brings its own
-        hint = f"to run it all the same: `polity run {shell_word(job.role) + dashes} ...`"
+        hint = Hint(
+            f"to run it all the same: `polity run {shell_word(job.role) + dashes} ...`",
+            for_library="to work all the same, hold the role without a slot",
+        )
     return SlotTaken(f"the slot {job.slot} of {job.role} is lost: {why}", is_news=True, hint=hint)
 
 
