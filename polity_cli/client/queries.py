@@ -15,7 +15,6 @@ from polity_cli.consensus.survey import Head
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.hints import Hint
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, Received
 from polity_cli.wire import codec, electorate_codec
@@ -38,9 +37,7 @@ def learn_electorate(
     Adds the nodes that answer without a record to `unfounded`. Raises NoQuorum if no voter answers.
     """
     voters.start()
-    tagged = {
-        node.name for node in voters.network.members() if node.votes and node.status == MemberStatus.ALIVE
-    }
+    tagged = {node.name for node in voters.network.members() if node.is_live_voter}
     unfounded = set() if unfounded is None else unfounded
     unreadable: set[str] = set()
 

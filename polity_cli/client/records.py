@@ -142,11 +142,7 @@ class ElectorateRecords:
         """
         if self._ledger is None or self._ledger.me().polity != NO_POLITY:
             return
-        tagged = {
-            node.name
-            for node in self._voters.network.members()
-            if node.votes and node.status == MemberStatus.ALIVE
-        }
+        tagged = {node.name for node in self._voters.network.members() if node.is_live_voter}
         # A time limit of its own: a roll call that is cut short would miss the other polity.
         pages = queries.roll_call(
             self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset

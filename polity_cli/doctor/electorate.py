@@ -37,7 +37,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     try:
         electorate = ask_for_electorate(session, Deadline(_TIMEOUT_S))
     except PolityError as error:
-        alive = [m.name for m in session.members() if m.votes and m.status == MemberStatus.ALIVE]
+        alive = [m.name for m in session.members() if m.is_live_voter]
         advice = error.hint
         if alive and str(error) == NOBODY_ANSWERED:
             advice = (
@@ -60,7 +60,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     if electorate.is_joint:
         text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
         yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
-    tagged = {m.name for m in members if m.votes and m.status == MemberStatus.ALIVE}
+    tagged = {m.name for m in members if m.is_live_voter}
     present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
     rolled_back = session.rolled_back

@@ -21,6 +21,7 @@ from polity_cli.maintenance import pin_cases
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import AT_WORK, WAIT_FOR_NODE, Case, supervisors_of, unpin_words
 from polity_cli.run import disk_pins, pins
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.mirrors import has_mirror
 from polity_cli.wire.report import Origin, Phase, WorkReport
 
@@ -144,7 +145,7 @@ class Pinning:
                         f"if {node} loses both the quorum and the other half of its mirror, the writes of "
                         f"{work.role} freeze until one of them is back"
                     )
-                if work.fence == "watchdog" and work.phase in AT_WORK and not work.is_pinned:
+                if work.fence == Fence.WATCHDOG and work.phase in AT_WORK and not work.is_pinned:
                     self.warnings.append(f"{work.role} is not pinned, and its fence can still reset {node}")
                 elif work.phase == Phase.STARTING and work.role in pinned - self.disk_pins:
                     unit = work.missing_layer or work.role

@@ -118,7 +118,7 @@ def is_due(
     if voter and node in enrolled and electorate.node_of(voter) != node:
         return True
     has_room = len(enrolled) < MOST_VOTERS
-    tagged = [member for member in members if member.votes and member.status == MemberStatus.ALIVE]
+    tagged = [member for member in members if member.is_live_voter]
     return has_room and any(member.name not in enrolled for member in tagged)
 
 
@@ -276,11 +276,7 @@ def take_charge(session: Session, state_dir: str) -> int | None:
 def _turn(electorate: Electorate, session: Session) -> int:
     """How many nodes have their turn before this node: voters go first, in the order of their names."""
     enrolled = {e.node for e in electorate.voters}
-    alive = sorted(
-        (node.name not in enrolled, node.name)
-        for node in session.members()
-        if node.votes and node.status == MemberStatus.ALIVE
-    )
+    alive = sorted((node.name not in enrolled, node.name) for node in session.members() if node.is_live_voter)
     names = [name for _, name in alive]
     return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
 

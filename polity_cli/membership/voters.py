@@ -241,9 +241,7 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> W
 def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> Wish:
     """The wish to enrol every member with the voters' tag that answers, and to remove the nodes `gone`."""
     members = session.members()
-    tagged = {
-        node.name for node in members if node.votes and node.status == MemberStatus.ALIVE
-    } - found.disk_faults.keys()
+    tagged = {node.name for node in members if node.is_live_voter} - found.disk_faults.keys()
     mine = found.electorate
     answering = {
         node: voter for node, voter in found.present if node in tagged and mine.node_of(voter) in (None, node)

@@ -5,7 +5,6 @@ from collections.abc import Collection
 from polity_cli.client.session import Session
 from polity_cli.notify.journal import Incident, Journal, incidents_in
 from polity_cli.notify.notifier import PeerState
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body
@@ -16,7 +15,7 @@ _STATE = "card"
 
 
 def living_voters(session: Session) -> list[str]:
-    return [node.name for node in session.members() if node.votes and node.status == MemberStatus.ALIVE]
+    return [node.name for node in session.members() if node.is_live_voter]
 
 
 def answer(state: PeerState, journal: Journal, question: Body) -> Body:

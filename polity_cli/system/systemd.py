@@ -7,6 +7,7 @@ import socket
 import subprocess
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
@@ -19,6 +20,26 @@ _COMMAND = re.compile(r"argv\[\]=(.*?) ; ignore_errors=(\w+) ; .*? ; code=(\S+) 
 
 State = dict[str, str]
 """The properties of a unit."""
+
+
+class ActiveState(StrEnum):
+    """The values of this property that polity tells apart. systemd has more."""
+
+    ACTIVE = "active"
+    RELOADING = "reloading"
+    REFRESHING = "refreshing"
+    INACTIVE = "inactive"
+    FAILED = "failed"
+    ACTIVATING = "activating"
+    DEACTIVATING = "deactivating"
+
+
+class LoadState(StrEnum):
+    """The values of this property that polity tells apart. systemd has more."""
+
+    LOADED = "loaded"
+    NOT_FOUND = "not-found"
+    MASKED = "masked"
 
 
 class ExecLine(NamedTuple):
@@ -60,12 +81,12 @@ def find_unit(name: str) -> Unit | None:
         return None
     with suppress(Unfit):
         (found,) = show([name], _PROPERTIES)
-        if found["LoadState"] != "not-found":
+        if found["LoadState"] != LoadState.NOT_FOUND:
             return Unit(
                 state=found["SubState"],
                 pid=int(found["MainPID"]),
                 is_enabled=found["UnitFileState"] == "enabled",
-                is_masked=found["LoadState"] == "masked",
+                is_masked=found["LoadState"] == LoadState.MASKED,
                 command=found["ExecStart"],
                 user=found["User"],
             )
@@ -102,7 +123,7 @@ def closure(names: Iterable[str], relations: Collection[str], more: Collection[s
 
 
 def is_down(state: State) -> bool:
-    return state["ActiveState"] in ("inactive", "failed")
+    return state["ActiveState"] in (ActiveState.INACTIVE, ActiveState.FAILED)
 
 
 def job_type(unit: str) -> str:

@@ -31,7 +31,6 @@ from polity_cli.consensus.messages import (
     RenewMany,
 )
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.greenlets import native_poll
 from polity_cli.system.log import logger
 from polity_cli.transport.access import AgentAddress, Handshake
@@ -525,7 +524,7 @@ class DirectNetwork:
 
     def _voters(self) -> set[str]:
         """Return the nodes that have the voter's tag and are alive."""
-        return {node.name for node in self.last_members if node.votes and node.status == MemberStatus.ALIVE}
+        return {node.name for node in self.last_members if node.is_live_voter}
 
     def announce(self, news: Announce) -> None:
         """Let the agent spread the news, so that this process need not wait for Serf."""

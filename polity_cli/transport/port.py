@@ -8,6 +8,7 @@ paths and return the answers of both.
 from typing import NamedTuple, Protocol
 
 from polity_cli.consensus.messages import Announce, Query, Reply
+from polity_cli.serf.member_status import MemberStatus
 
 GOSSIP_TICK_S = 0.2
 """Serf sends its messages this often, so each round trip by Serf takes up to this long."""
@@ -35,6 +36,11 @@ class Node(NamedTuple):
     votes: bool
     address: str = ""
     expects: int = 0
+
+    @property
+    def is_live_voter(self) -> bool:
+        """Whether the node is alive and has the voters' tag. It need not be enrolled."""
+        return self.votes and self.status == MemberStatus.ALIVE
 
 
 class Network(Protocol):

@@ -13,7 +13,6 @@ from time import monotonic
 
 from polity_cli.consensus.messages import Announce, AskEnd, Query, Stand
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
@@ -105,7 +104,7 @@ class SerfNetwork:
                 sum(len(node.name.encode()) + 3 for node in others), len(candidate.encode()) + 3
             )
             room = codec.QUERY_BYTES - filter_bytes
-            has_voter = any(node.votes and node.status == MemberStatus.ALIVE for node in others)
+            has_voter = any(node.is_live_voter for node in others)
             if has_voter and len(others) <= _MAX_OTHERS and len(codec.encode(message)) <= room:
                 data = codec.encode_with_serials(message, serial_entries, room)
                 self._own_vote = self._query(data, nodes=[node.name for node in others]), candidate, data

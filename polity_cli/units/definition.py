@@ -1,22 +1,13 @@
 """What `polity service add` has tied to a role."""
 
-from enum import StrEnum
 from math import inf
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
+from polity_cli.wire.fence import Fence
 
 SHORTEST_LEASE_S = 3
 """systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
-
-
-class Fence(StrEnum):
-    """What lets another node start while the holder is silent."""
-
-    DISK = "disk"
-    WATCHDOG = "watchdog"
-    MANUAL = "manual"
-    NONE = "none"
 
 
 def is_mount(unit: str) -> bool:

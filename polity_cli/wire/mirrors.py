@@ -2,6 +2,7 @@
 
 from enum import StrEnum
 
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import WorkReport
 
 
@@ -21,7 +22,7 @@ class MirrorState(StrEnum):
 
 def has_mirror(work: WorkReport) -> bool:
     """Return whether a supervisor keeps these facts current."""
-    return bool(work.mirror) and work.fence == "disk" and work.is_running
+    return bool(work.mirror) and work.fence == Fence.DISK and work.is_running
 
 
 def has_only_copy(node: str, work: WorkReport) -> bool:

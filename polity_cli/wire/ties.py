@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
@@ -137,7 +138,7 @@ class RoleResources(NamedTuple):
         return RoleResources(
             disks=sorted(disk for disk in disks if not any(_tells_more(other, disk) for other in disks)),
             ips={member.partition("/")[0] for work in works for member in work.members if "/" in member},
-            is_fenced=any(work.fence != "none" for work in works),
+            is_fenced=any(work.fence != Fence.NONE for work in works),
         )
 
     def overlaps(self, other: "RoleResources") -> Iterator[Overlap]:

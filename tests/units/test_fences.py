@@ -7,12 +7,13 @@ import pytest
 from polity_cli.errors import Unfit
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import apply
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.fences.interface import Cover
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.fences.watchdog import UNIT, Watchdog, WatchdogFence
 from polity_cli.units.guards import layout
 from polity_cli.units.tie import Tie
+from polity_cli.wire.fence import Fence
 from tests.setup.paper_node import paper_node
 
 TIE = Tie.of("web")

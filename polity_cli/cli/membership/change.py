@@ -14,7 +14,6 @@ from polity_cli.consensus.enrolment import Wish
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import nodes_that_left
 from polity_cli.membership.voters import RollPlan, VoterList
-from polity_cli.serf.member_status import MemberStatus
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -149,11 +148,7 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
     carried = changed.carried
     outcome = "unchanged" if electorate == status.electorate else "changed"
     removed = set(plan.strikes) - {voter.node for voter in electorate.voters}
-    still_tagged = [
-        node.name
-        for node in session.members()
-        if node.votes and node.status == MemberStatus.ALIVE and node.name in removed
-    ]
+    still_tagged = [node.name for node in session.members() if node.is_live_voter and node.name in removed]
     note = ""
     if still_tagged:
         note = f"{', '.join(still_tagged)}: remove the voters' tag there, or the node is added again."

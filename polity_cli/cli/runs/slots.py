@@ -22,7 +22,6 @@ from polity_cli.run.slots.runs import (
     with_missed,
     with_pauses,
 )
-from polity_cli.serf.member_status import MemberStatus
 
 _TENURES_PER_SLOT = 8
 """Enough to reach back to a pause: a run and a pause each add two tenures to the log."""
@@ -71,9 +70,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()
         if line is not None:
-            voters = [
-                node.name for node in session.members() if node.votes and node.status == MemberStatus.ALIVE
-            ]
+            voters = [node.name for node in session.members() if node.is_live_voter]
             reports = read_reports(session, voters, roles=(), fresh_s=None, deadline=invocation.deadline)
             due = due_slots(line, count, cluster_time(reports, voters)) if reports else due
         runs = invocation.with_retries(

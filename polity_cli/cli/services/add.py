@@ -30,7 +30,7 @@ from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
 from polity_cli.units.setup.outcome import AddOutcome, await_outcome
@@ -39,6 +39,7 @@ from polity_cli.units.setup.plan import TiePlan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.tie import Line, Tie, unit_named
+from polity_cli.wire.fence import Fence
 
 _VARIABLES = Location(
     "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"

@@ -20,8 +20,8 @@ from polity_cli.run.spread import is_home
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.definition import Fence
 from polity_cli.units.tie import Tie
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 _HEAD = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"

@@ -17,10 +17,11 @@ from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.client.seats import check_seats
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system.clock import DAY_S
-from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
 from polity_cli.units.members.addresses import distinct
 from polity_cli.units.setup import admission
 from polity_cli.units.tie import HEALTH_OPTIONS, unit_named
+from polity_cli.wire.fence import Fence
 
 _LEASE_S = 10
 """The shortest lease that hooks can renew."""

@@ -13,10 +13,11 @@ from polity_cli.cli.services import add as service_add
 from polity_cli.cli.services.options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.setup import disk_fence, uninstall
 from polity_cli.units.setup.supervisor_state import state_of
+from polity_cli.wire.fence import Fence
 
 
 @click.command(

@@ -10,10 +10,10 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, with_location
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
-from polity_cli.units.definition import Fence
 from polity_cli.units.guards import inspection
 from polity_cli.units.setup import disk_fence, fence_trial
 from polity_cli.units.tie import Tie
+from polity_cli.wire.fence import Fence
 
 
 @click.command(

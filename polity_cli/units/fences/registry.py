@@ -1,12 +1,13 @@
 """Lists the fences."""
 
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.fences.disk import DiskFence
 from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.fences.manual import ManualFence
 from polity_cli.units.fences.none import NoFence
 from polity_cli.units.fences.watchdog import Watchdog, WatchdogFence
 from polity_cli.units.tie import Tie
+from polity_cli.wire.fence import Fence
 
 
 def fences_of(tie: Tie) -> dict[Fence, Fencing]:

@@ -12,9 +12,9 @@ from contextlib import suppress
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import LoadState, State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import cgroup, login_sessions
@@ -24,6 +24,7 @@ from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.units.storage.registry import storage_of
 from polity_cli.units.tie import Tie, unit_named
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.ties import Effect, Flaw
 
 _PROPERTIES = (
@@ -107,7 +108,7 @@ def unguarded(tie: Tie, states: Mapping[str, State]) -> list[str]:
 
 
 def _is_loaded(state: State) -> bool:
-    return state["LoadState"] == "loaded"
+    return state["LoadState"] == LoadState.LOADED
 
 
 def _is_guarded(tie: Tie, state: State) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import LoadState, State
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
@@ -171,7 +171,7 @@ def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator
         new = sorted({name for name in _related(state, relations) if _is_searched(name)} - seen)
         seen.update(new)
         for name, found in zip(new, systemd.show(new, _PROPERTIES), strict=True):
-            if found["LoadState"] == "loaded" and not is_of_the_system(found["Where"]):
+            if found["LoadState"] == LoadState.LOADED and not is_of_the_system(found["Where"]):
                 pending.append((member, found))
                 yield _Neighbour(name, found, member)
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd, unit_files
 from polity_cli.system.log import logger
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import LoadState, State
 from polity_cli.system.unit_files import FileChanges, read
 from polity_cli.units.fences.registry import shared_files
 from polity_cli.units.guards import inspection, layout, unit_texts
@@ -79,7 +79,9 @@ class Repair:
         if _installed_at() != self._installed_at:  # newer code may have written the file
             return False
         # A masked or missing unit does not show its type, its sockets or its disk.
-        return all(state["LoadState"] != "masked" and state["FragmentPath"] for state in states.values())
+        return all(
+            state["LoadState"] != LoadState.MASKED and state["FragmentPath"] for state in states.values()
+        )
 
     def _is_foreign(self, path: str, wanted: str) -> bool:
         """Return whether another supervisor wants the file as it is. The two would repair it for ever."""

@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import (
     awaits_restart,
@@ -81,7 +81,7 @@ def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
         return lost
     if state["Job"] or not is_down(state):
         return ""
-    if state["ActiveState"] == "failed":
+    if state["ActiveState"] == ActiveState.FAILED:
         return f"{name} has failed: {state['Result']}"
     has_exited = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
     return how_it_ended(name, state) if has_exited and snapshot.has_dropped_out(name, leader) else ""

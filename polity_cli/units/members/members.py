@@ -12,7 +12,7 @@ from math import inf
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import ActiveState, State
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import cgroup, login_sessions, parts, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
@@ -187,7 +187,9 @@ class Members:
         own = set(self.definition.units)
         for state in states.values():
             own.update(related(state, *parts.STARTS))
-        if failed := [name for name in own & states.keys() if states[name]["ActiveState"] == "failed"]:
+        if failed := [
+            name for name in own & states.keys() if states[name]["ActiveState"] == ActiveState.FAILED
+        ]:
             with suppress(Unfit):
                 systemd.systemctl("reset-failed", "--", *failed)
 

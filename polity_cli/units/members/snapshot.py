@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from polity_cli.system.systemd import State, is_down, names_in
+from polity_cli.system.systemd import ActiveState, State, is_down, names_in
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.parts import STARTS
@@ -60,7 +60,10 @@ class UnitSnapshot(NamedTuple):
         """A service that runs without an earlier mount, and that mount; empty if none does."""
         for mount in self.definition.mounts:
             for service in self.services_below(mount):
-                if self.states[service]["ActiveState"] != "deactivating" and self.jobs.get(service) != "stop":
+                if (
+                    self.states[service]["ActiveState"] != ActiveState.DEACTIVATING
+                    and self.jobs.get(service) != "stop"
+                ):
                     return service, mount
         return self.hidden
 

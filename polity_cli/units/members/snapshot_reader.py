@@ -6,7 +6,7 @@ from math import inf
 from time import monotonic
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units import job_lock
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.sight import Sight
@@ -78,7 +78,7 @@ class SnapshotReader:
         jobs = {}
         for unit in self._definition.services:
             state = states[unit]
-            is_starting = state["ActiveState"] == "activating" and not awaits_restart(state)
+            is_starting = state["ActiveState"] == ActiveState.ACTIVATING and not awaits_restart(state)
             if state["Job"] and not (is_down(state) or is_starting):
                 jobs[unit] = systemd.job_type(unit)
         return jobs
@@ -104,7 +104,7 @@ class SnapshotReader:
         needs = systemd.closure([unit], _NEEDS, _OF_NEEDS)
         for name, other in needs.items():
             has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s and _takes_along(name, needs)
-            has_failed = other["ActiveState"] == "failed" or awaits_restart(other)
+            has_failed = other["ActiveState"] == ActiveState.FAILED or awaits_restart(other)
             has_failed_later = has_failed and time_of(other, "InactiveExit") > left_s
             if name != unit and (has_ended_first or has_failed_later):
                 return name

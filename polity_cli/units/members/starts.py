@@ -16,7 +16,7 @@ from math import inf
 from types import MappingProxyType
 from typing import NamedTuple
 
-from polity_cli.system.systemd import is_down
+from polity_cli.system.systemd import ActiveState, is_down
 from polity_cli.units.members.duty import Duty, MemberFacts, MemberWish, Start
 from polity_cli.units.members.judge import (
     UnitEnding,
@@ -154,7 +154,7 @@ def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
             continue
         if is_running(state) or _was_stopped_since(unit, mark.since_s, snapshot):
             progress = progress.marked(unit, Stage.STARTED, time_of(state, "ActiveEnter"))
-        elif state["ActiveState"] == "activating":
+        elif state["ActiveState"] == ActiveState.ACTIVATING:
             progress = progress.marked(unit, Stage.STARTED, time_of(state, "Condition"))
         if is_up(state):
             starts += _missing_followers(unit, snapshot)
@@ -171,7 +171,7 @@ def _was_stopped_since(unit: str, since_s: float, snapshot: UnitSnapshot) -> boo
 def _missing_followers(leader: str, snapshot: UnitSnapshot) -> Iterator[Start]:
     for name in snapshot.followers_of(leader):
         state = snapshot.states[name]
-        is_missing = state["ActiveState"] == "failed" or not (is_running(state) or is_task(state))
+        is_missing = state["ActiveState"] == ActiveState.FAILED or not (is_running(state) or is_task(state))
         if is_missing or snapshot.sights[name].lost:
             yield _start_of(name, snapshot)
 
@@ -328,7 +328,7 @@ def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, 
     for needed in units[: units.index(mounts[-1]) + 1] if mounts else ():
         other = snapshot.states[needed]
         # systemd orders the service after the last mount, and a person can cancel a start that is queued.
-        if is_up(other) or (needed == mounts[-1] and other["ActiveState"] == "activating"):
+        if is_up(other) or (needed == mounts[-1] and other["ActiveState"] == ActiveState.ACTIVATING):
             continue
         if other["Job"]:
             return StartStep(progress)

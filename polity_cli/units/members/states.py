@@ -5,16 +5,16 @@ import signal
 from math import inf
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 
 
 def is_up(state: State) -> bool:
-    return state["ActiveState"] == "active" and not state["Job"]
+    return state["ActiveState"] == ActiveState.ACTIVE and not state["Job"]
 
 
 def is_running(state: State) -> bool:
     """Return whether the unit is active, even if it reloads or has a job queued."""
-    return state["ActiveState"] in ("active", "reloading", "refreshing")
+    return state["ActiveState"] in (ActiveState.ACTIVE, ActiveState.RELOADING, ActiveState.REFRESHING)
 
 
 def awaits_restart(state: State) -> bool:
@@ -25,7 +25,7 @@ def awaits_restart(state: State) -> bool:
 def is_dying(state: State) -> bool:
     """Return whether systemd cleans up after a service that nobody has asked to stop."""
     is_service = state["Id"].endswith(".service")
-    return is_service and state["ActiveState"] == "deactivating" and not state["Job"]
+    return is_service and state["ActiveState"] == ActiveState.DEACTIVATING and not state["Job"]
 
 
 def is_task(state: State) -> bool:

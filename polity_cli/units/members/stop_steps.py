@@ -9,7 +9,7 @@ from typing import NamedTuple
 from polity_cli.system import systemd
 from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import stop_commands
@@ -52,7 +52,7 @@ class StopSteps:
     def ask_systemd(self, name: str, state: State) -> None:
         """Queue a stop. This is repeated, because a start cancels a stop that still waits for other units."""
         # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
-        if is_down(state) or state["ActiveState"] == "deactivating":
+        if is_down(state) or state["ActiveState"] == ActiveState.DEACTIVATING:
             return
         stop = partial(systemd.systemctl, "stop", "--no-block")
         task = self.attempt(name, "stop", partial(stop, "--", name))

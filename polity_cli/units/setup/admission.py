@@ -18,7 +18,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
-from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, Fence, is_mount
+from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
@@ -29,6 +29,7 @@ from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
 from polity_cli.units.tie import Tie, tie_of_role, ties_with
+from polity_cli.wire.fence import Fence
 
 _POLL_S = 0.1
 

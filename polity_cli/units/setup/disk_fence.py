@@ -9,10 +9,11 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.storage.registry import storage_of
 from polity_cli.units.tie import Line, Tie
+from polity_cli.wire.fence import Fence
 
 _BY_HAND = 'See "Freeing a disk" in the manual.'
 

@@ -9,6 +9,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.process.checker import check_once
 from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup.plan import TiePlan, Way
@@ -31,7 +32,7 @@ def is_due(tie: Tie, line: Line, plan: TiePlan) -> bool:
     if all(old.value(name) == line.value(name) for name in _DECISIVE_OPTIONS):
         return False
     units = systemd.show(old.units, ["ActiveState"])
-    return all(unit["ActiveState"] in ("active", "reloading") for unit in units)
+    return all(unit["ActiveState"] in (ActiveState.ACTIVE, ActiveState.RELOADING) for unit in units)
 
 
 def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: TiePlan) -> list[str]:

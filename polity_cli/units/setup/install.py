@@ -7,6 +7,7 @@ from polity_cli.errors import Unfit
 from polity_cli.run import reasons
 from polity_cli.system import needrestart, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import FileChanges, apply, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
@@ -36,7 +37,7 @@ def add(tie: Tie, definition: Definition, changes: FileChanges, plan: TiePlan) -
     if systemd.is_down(supervisor):
         stopping.end_members(Members(tie, definition))  # the supervisor reports what is left
     # A start would wait for a `systemctl reload`, which waits for the end of this command.
-    if supervisor["ActiveState"] not in ("active", "reloading"):
+    if supervisor["ActiveState"] not in (ActiveState.ACTIVE, ActiveState.RELOADING):
         systemd.systemctl("start", "--", tie.supervisor)
 
 
@@ -85,7 +86,7 @@ def _start_fence(tie: Tie, definition: Definition) -> None:
 def _forget_failures(tie: Tie, definition: Definition) -> None:
     """Reset failed units, because a failure from before the tie is no failed stop under a role."""
     for name, state in Members(tie, definition).look().items():
-        if state["ActiveState"] == "failed":
+        if state["ActiveState"] == ActiveState.FAILED:
             systemd.systemctl("reset-failed", "--", name)
 
 

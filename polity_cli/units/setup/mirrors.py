@@ -9,13 +9,14 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking, Unfit
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline, utc
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.mirror import drbd, marks, rules
 from polity_cli.units.storage.mirror.marks import Copy, Mark
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
 from polity_cli.units.storage.mirror.storage import MirrorStorage
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.mirrors import has_mirror
 from polity_cli.wire.report import WorkReport
 

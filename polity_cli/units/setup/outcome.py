@@ -8,6 +8,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import ActiveState
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import look_at
@@ -67,6 +68,6 @@ def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadlin
 
 def _are_all_here(definition: Definition) -> bool:
     units = systemd.show(definition.units, ["ActiveState"]) if definition.units else []
-    if any(unit["ActiveState"] != "active" for unit in units):
+    if any(unit["ActiveState"] != ActiveState.ACTIVE for unit in units):
         return False
     return all(Address(text).present() for text in definition.addresses)

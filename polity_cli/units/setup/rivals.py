@@ -12,10 +12,11 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
-from polity_cli.units.definition import Definition, Fence, is_mount
+from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import disks
 from polity_cli.units.setup import mirrors
 from polity_cli.units.tie import Tie
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
 from polity_cli.wire.ties import Findings, Match, Overlap, RoleResources, ties_by_role
 

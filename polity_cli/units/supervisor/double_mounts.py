@@ -15,10 +15,10 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.definition import Fence
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import LeaseFacts
+from polity_cli.wire.fence import Fence
 
 _FENCES = (Fence.WATCHDOG, Fence.MANUAL)
 """They promise a single mount, but the storage does not enforce it."""

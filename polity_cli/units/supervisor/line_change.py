@@ -1,7 +1,7 @@
 """Says what a changed line of `polity service add` costs on the node that holds the role."""
 
-from polity_cli.units.definition import Fence
 from polity_cli.units.tie import Line
+from polity_cli.wire.fence import Fence
 
 _IDENTITY = ("role", "namespace", "state-dir")
 """These say which role a supervisor holds, and where its run file is."""

@@ -11,11 +11,12 @@ from polity_cli.run.job import Job
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
-from polity_cli.units.definition import Definition, Fence
+from polity_cli.units.definition import Definition
 from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.guards.upkeep import TieInspector
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor.control import Control
+from polity_cli.wire.fence import Fence
 
 T = TypeVar("T")
 

@@ -14,7 +14,6 @@ from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.definition import Fence
 from polity_cli.units.members.duty import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
@@ -23,6 +22,7 @@ from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import Trouble
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.ties import Effect, Flaw
 
 _HINT = "check the storage, and this node's connection to it"

@@ -9,7 +9,6 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.definition import Fence
 from polity_cli.units.members.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.custody import Custody
@@ -23,6 +22,7 @@ from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import obedience
 from polity_cli.units.supervisor.rules.decision import Decision, Readiness, RuleState
 from polity_cli.units.supervisor.rules.facts import OrderFacts
+from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import Phase
 
 

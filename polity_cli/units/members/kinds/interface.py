@@ -6,7 +6,7 @@ from typing import Protocol
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, LoadState, State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.sight import Sight
@@ -59,11 +59,11 @@ class MemberKind(ABC):
     def flaw_of_file(self, state: State) -> Flaw | None:
         """Return why systemd has no usable file for the unit. No other flaw is sought then."""
         word = shell_word(self.name)
-        if state["LoadState"] == "not-found" or state["Transient"] == "yes":
+        if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
             return Flaw(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
-        if state["LoadState"] == "masked":
+        if state["LoadState"] == LoadState.MASKED:
             return Flaw(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
-        if state["LoadState"] != "loaded":
+        if state["LoadState"] != LoadState.LOADED:
             return Flaw(
                 Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` says why"
             )
@@ -147,7 +147,7 @@ class MemberKind(ABC):
     def is_stopping(self, state: State) -> bool:
         """Return whether systemd works on a stop."""
         is_queued = bool(state["Job"]) and not is_down(state)
-        return is_queued or state["ActiveState"] == "deactivating"
+        return is_queued or state["ActiveState"] == ActiveState.DEACTIVATING
 
 
 def activity(name: str, state: State) -> str:

@@ -11,7 +11,7 @@ from time import monotonic
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks
@@ -104,7 +104,7 @@ class MountKind(MemberKind):
 
     def is_stopping(self, state: State) -> bool:
         """A queued stop does not count: at a shutdown, it only waits for the supervisor."""
-        return state["ActiveState"] == "deactivating"
+        return state["ActiveState"] == ActiveState.DEACTIVATING
 
     def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
         left = members.presence(self.name, state)  # first, because it notes what is mounted

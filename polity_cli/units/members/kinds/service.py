@@ -10,7 +10,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
 from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity
@@ -34,7 +34,7 @@ class ServiceKind(MemberKind):
 
     def check(self, state: State, state_dir: str) -> None:
         for part in systemd.show(parts_of(state), ["ActiveState"]):
-            if is_running(state) and part["ActiveState"] == "failed":
+            if is_running(state) and part["ActiveState"] == ActiveState.FAILED:
                 raise BadInput(
                     f"{part['Id']} has failed, which polity would take for a failure of {self.name}",
                     hint=f"`systemctl status {shell_word(part['Id'])}` says why. Start it, or mask it if "

@@ -10,7 +10,6 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.job import Bounds
 from polity_cli.system.stop import Stop
-from polity_cli.units.definition import Fence
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.fences.watchdog import WatchdogFence
 from polity_cli.units.members.group import Group
@@ -18,6 +17,7 @@ from polity_cli.units.supervisor import replacement
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.supervisor.supervisor import Supervisor
+from polity_cli.wire.fence import Fence
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.tied.stand_ins import Control, TieInspector
 from tests.simulation.runs.tied.threads import Waker
