@@ -173,7 +173,7 @@ def test_the_generated_lines_have_each_option():
     with open(__file__, encoding="utf-8") as file:
         generators = file.read().partition("@pytest.fixture")[0]
     names = {name for command in (service_add, job_add) for param in command.params for name in param.opts}
-    not_stored = {"--json", "--dry-run", "--timeout", "--drop"}
+    not_stored = {"--json", "--dry-run", "--timeout", "--drop", "--verbose"}
     assert [name for name in names - not_stored if name.startswith("--") and name not in generators] == []
 
 

@@ -74,6 +74,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     help="How long to wait for the voters, and for the start. A slower start goes on.",
 )
 @dry_run_option
+@click.option("-v", "--verbose", is_flag=True, help="After the result, name the files that were written.")
 @json_option
 @with_location
 def add(
@@ -82,6 +83,7 @@ def add(
     drop: tuple[str, ...],
     timeout: float,
     dry_run: bool,
+    verbose: bool,
     as_json: bool,
     location: Location,
 ) -> int:
@@ -109,11 +111,18 @@ def add(
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
         dropped = [unit_named(name) for name in drop]
-        return invocation.report(_carry_out(invocation, job, definition, dropped, dry_run=dry_run))
+        answer = _carry_out(invocation, job, definition, dropped, dry_run=dry_run, verbose=verbose)
+        return invocation.report(answer)
 
 
 def _carry_out(
-    invocation: Invocation, job: Job, definition: Definition, dropped: Sequence[str], *, dry_run: bool
+    invocation: Invocation,
+    job: Job,
+    definition: Definition,
+    dropped: Sequence[str],
+    *,
+    dry_run: bool,
+    verbose: bool,
 ) -> Answer:
     """Tie the members, or show what that would do. Raises PolityError."""
     invocation.interruption.end_at_once()
@@ -153,8 +162,6 @@ def _carry_out(
         install.add(tie, definition, changes, plan)
         if definition.fence != Fence.DISK:
             _leave_disk_fence(line, definition, had_fence=had_disk_fence)
-    for path in changes.written:
-        terminal.say(f"wrote {path}")
     deadline = Deadline(invocation.options.timeout)
     outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
     if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):
@@ -165,6 +172,9 @@ def _carry_out(
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
         terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
+    if verbose:
+        written = [f"wrote {path}" for path in changes.written]
+        note = "\n".join([*note.splitlines(), *written])
     if invocation.options.as_json:
         for sentence in note.splitlines():
             terminal.say(sentence)

@@ -33,7 +33,8 @@ class AddResult(NamedTuple):
 def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop) -> AddResult:
     """Wait until the members run, or the node stands by. Raises Unfit if neither will happen."""
     names = [tie.supervisor, *definition.units]
-    tied = f"{definition.text} is tied to {definition.role}"
+    subject = f"the group {definition.text}" if len(definition.members) > 1 else definition.text
+    tied = f"{subject} is tied to {definition.role}"
     journal = f"`journalctl {' '.join(f'-u {shell_line([name])}' for name in names)}`"
     has_held = False
     while True:
