@@ -11,7 +11,6 @@ node's name changes, the agent stops in order and executes itself again, with th
 """
 
 import os
-import random
 import signal
 import socket
 import sys
@@ -19,27 +18,22 @@ import threading
 import time
 from collections import ChainMap
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination
-from polity_cli.client.electorate import is_voter
 from polity_cli.client.local import enrolled_nodes, node_name
-from polity_cli.client.session import Session
 from polity_cli.config.direct import DirectSettings
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
-from polity_cli.membership.founding import found_if_planned
-from polity_cli.membership.reconcile import reconcile, take_charge
 from polity_cli.membership.record_follower import RecordFollower
-from polity_cli.membership.rejoin import RETRY_S, Rejoiner
+from polity_cli.membership.tending import ElectorateTender
 from polity_cli.reports.board import Board
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run.left_over import AbandonedRoles, give_back
@@ -49,7 +43,6 @@ from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
 from polity_cli.system import reload_socket
-from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
@@ -132,7 +125,7 @@ class Agent:
         self._started_s = time.monotonic()
         self._stopping = Stop()
         self._client = Client(settings, is_service=True)
-        self._members_changed = threading.Event()
+        self._tender = ElectorateTender(settings, self._client, self._stopping, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._votes = True
@@ -144,8 +137,6 @@ class Agent:
         self._http_part = _Part("http", self._stopping)
         self._notify_part = _Part("notify", self._stopping)
         self._reloading = threading.RLock()
-        self._reloaded = Stop(self._stopping)
-        """Set, and then replaced, at each reload."""
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
         self._beats = BeatVoter(self._wake_waiters)
@@ -167,7 +158,7 @@ class Agent:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
             reload_socket.listen(self._reload)
             self._renew_log_level()
-            start_thread("reconcile", self._reconcile_electorate)
+            start_thread("reconcile", self._tender.reconcile_electorate)
             self._renew_failover()
             self._renew_watcher()
             self._renew_http()
@@ -204,6 +195,7 @@ class Agent:
     def _apply(self, old: Settings, new: Settings) -> None:
         self._settings = new
         self._client.settings = new
+        self._tender.on_reload(new)
         self._renew_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
@@ -216,10 +208,6 @@ class Agent:
             self._notify_part.end(_PART_ENDS_S)
             self._start_notifying(self._node)
             self._follow_direct(self._node, self._exchange_thread)
-        reloaded = self._reloaded
-        self._reloaded = Stop(self._stopping)
-        reloaded.set()
-        self._members_changed.set()
 
     def _renew_log_level(self) -> None:
         set_level(self._settings.log_level)
@@ -318,7 +306,7 @@ class Agent:
         return member.name == self._node or member.tags.get(self._settings.namespace) == VOTER_TAG
 
     def _note_new_members(self) -> None:
-        self._members_changed.set()
+        self._tender.on_new_members()
         if self._exchange is not None:
             self._exchange.poll_soon()
 
@@ -381,7 +369,7 @@ class Agent:
             self._start_notifying(node)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("orphans", self._give_back_orphans, node)
-        start_thread("rejoin", self._call_absent_voters)
+        start_thread("rejoin", self._tender.call_absent_voters)
         start_thread("record", self._record_follower.run)
 
     def _start_notifying(self, node: str) -> None:
@@ -466,78 +454,6 @@ class Agent:
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
             logger.warning("%s", change.error)
-
-    @property
-    def _tend_every_s(self) -> float:
-        return self._settings.reconcile.tend_every_s
-
-    def _wait_until_tending(self) -> bool:
-        """Wait while the settings turn the care of the electorate off. Returns False at the stop."""
-        while not self._stopping.is_set():
-            reloaded = self._reloaded
-            if self._tend_every_s:
-                return True
-            reloaded.wait()
-        return False
-
-    def _call_absent_voters(self) -> None:
-        """Call absent voters when Serf's members change, and regularly, since the electorate may too."""
-        settings = self._settings
-        failures = 0
-        while self._wait_until_tending():
-            try:
-                with (
-                    self._connect() as serf,
-                    closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
-                ):
-                    while not self._stopping.is_set() and (every_s := self._tend_every_s):
-                        self._members_changed.clear()
-                        is_waiting = not rejoiner.take_charge() or rejoiner.call_absent()
-                        self._members_changed.wait(RETRY_S if is_waiting else every_s)
-            except (PolityError, OSError) as error:
-                if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is away
-                    failures += 1
-                    logger.warning("cannot call the absent voters: %s", error, extra=occurrence(failures))
-                self._stopping.wait(RETRY_S)
-
-    def _reconcile_electorate(self) -> None:
-        """Keep the electorate in line with the cluster, unless this node is a non-voter.
-
-        Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
-        """
-        failures = 0
-        lock = None
-        while self._wait_until_tending():
-            # The jitter keeps agents that were started together from querying at the same time.
-            if self._reloaded.wait(self._tend_every_s * random.uniform(0.75, 1.25)):
-                continue
-            try:
-                with self._client.session(self._stopping) as session:
-                    lock = lock or take_charge(session, self._settings.state_dir)
-                    # A new host name now and a new card at the next boot must not add up to a copy.
-                    Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
-                    self._set_votes(is_voter(session))
-                    if not self._votes:
-                        continue
-                    self._reconcile_or_found(session)
-                failures = 0
-            except PolityError as error:
-                failures += 1
-                times = "" if failures == 1 else f" ({failures} failures in a row)"
-                hint = f". {error.hint}" if error.hint else ""
-                logger.warning(
-                    "cannot reconcile the electorate%s: %s%s", times, error, hint, extra=occurrence(failures)
-                )
-
-    def _reconcile_or_found(self, session: Session) -> None:
-        """Check the electorate once. Without one, found the polity if that is planned. Raises PolityError."""
-        settings = self._settings
-        try:
-            reconcile(session, settings.reconcile, state_dir=settings.state_dir, wait=self._stopping.wait)
-        except NotFounded:
-            electorate = found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S))
-            if electorate:
-                logger.info("founded the polity with %d voters", len(electorate.voters))
 
     def _give_back_orphans(self, node: str) -> None:
         """Give back the roles of runs that were killed."""
