@@ -59,6 +59,14 @@ def stopped(number: int, code: int) -> str:
     return f"stopped by {signal.Signals(number).name} (exit code {code})"
 
 
+def stopped_at_shutdown(code: int) -> str:
+    """Like `stopped`. The cause is part of the signal's word, so that earlier versions still read the code.
+
+    They take SHUTDOWN for a success, and would not repeat a job that was cut off.
+    """
+    return f"stopped by SIGTERM_at_shutdown (exit code {code})"
+
+
 def unhealthy(why: str) -> str:
     return f"{UNHEALTHY}{why}"
 

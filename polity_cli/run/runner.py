@@ -24,6 +24,7 @@ from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import RunLock
+from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
@@ -167,7 +168,7 @@ class Runner:
             for number in self._ignored:
                 signal.signal(number, signal.SIG_DFL)
         assert self._ended is not None
-        return self._ended
+        return with_stop_cause(self._ended)
 
     def fail(self, why: str) -> None:
         """Have the command stop as unhealthy. Any thread may call this."""

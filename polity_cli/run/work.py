@@ -34,7 +34,7 @@ class Ended(NamedTuple):
     is_endless: bool = False
     """A block that is a service never finishes: its program only stops it."""
     stop_cause: str = ""
-    """A supervisor's reason, which says more than `stopped_by`."""
+    """A reason that says more than `stopped_by`."""
     has_cut_children: bool = False
     """The command of a job has left processes behind, and polity had to end them."""
 

@@ -68,10 +68,11 @@ def is_running() -> bool:
     return os.path.isdir("/run/systemd/system")
 
 
-def is_shutting_down() -> bool:
+def is_shutting_down(timeout_s: float = _TIMEOUT_S) -> bool:
     """Return whether systemd says that the machine shuts down."""
     with suppress(Unfit):
-        return bool(show(["shutdown.target"], ["Job"])[0]["Job"])
+        output = run("systemctl", "show", "--property=Id,Job", "--", "shutdown.target", timeout_s=timeout_s)
+        return bool(_parse_state(output, ["Job"])["Job"])
     return False
 
 

@@ -7,9 +7,11 @@ import pytest
 from polity_cli.consensus.tenure import usable_reason
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import Cause, Ending, ending_of, lease_over
+from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.work import Ended
+from polity_cli.system import systemd
 from tests.run.slots.logs import log
 
 LOST = "no quorum has confirmed it for 30 s"
@@ -68,3 +70,12 @@ def test_a_reason_is_read_as_it_was_meant(ended, reason, ending, own_code, fate)
 )
 def test_other_reasons_have_no_exit_code(reason: str, cause: Cause) -> None:
     assert ending_of(reason) == Ending(cause)
+
+
+@pytest.mark.parametrize(("job", "word"), [("", "SIGTERM"), ("71", "SIGTERM_at_shutdown")])
+def test_a_shutdown_is_named_and_still_cuts_a_job_off(monkeypatch, job: str, word: str) -> None:
+    monkeypatch.setattr(systemd, "is_running", lambda: True)
+    monkeypatch.setattr(systemd, "run", lambda *_, **__: f"Id=shutdown.target\nJob={job}\n")
+    reason = with_stop_cause(Ended(143, stopped_by=signal.SIGTERM)).reason
+    assert reason == f"stopped by {word} (exit code 143)"
+    assert ending_of(reason) == Ending(Cause.STOPPED, 143)
