@@ -5,7 +5,7 @@ A drained voter counts as gone even while it answers, because it may be about to
 
 from collections.abc import Collection, Mapping
 
-from polity_cli.client.reports import read_reports
+from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
@@ -21,7 +21,7 @@ from polity_cli.run.takeover import Lapses
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.mirrors import has_only_copy
+from polity_cli.wire.mirrors import has_mirror, has_only_copy
 from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
 
 # How far a drain has come, as its messages say after the node's name.
@@ -50,6 +50,7 @@ class Objections:
         """For how long the node still counts as a standby of each service."""
         self._was_counted_on = False
         """Whether this drain has waited for a service that needed a standby."""
+        self._may_have_mirror = True
 
     def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must not be marked as drained now."""
@@ -62,7 +63,7 @@ class Objections:
     def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must stay up although it runs nothing. Raises StillWorking if that is final."""
         check_dispensable(session, self._node, MUST_STAY_UP)
-        return self._needed_for_quorum(session, tenures, MUST_STAY_UP)
+        return self._needed_for_quorum(session, tenures, MUST_STAY_UP) or self._has_become_only_copy(session)
 
     def _needed_for_quorum(
         self, session: Session, tenures: Mapping[str, Tenure], state: str
@@ -93,7 +94,7 @@ class Objections:
         Else two drains could wait for each other, or this one could leave the service without any run.
         """
         alive = {member.name for member in session.members() if member.status == MemberStatus.ALIVE}
-        if self._node not in alive:
+        if not self._may_have_mirror or self._node not in alive:
             return None
         drained = drained_in(tenures).keys() - {self._node}
         for role, use in uses_in(tenures).items():
@@ -146,16 +147,24 @@ class Objections:
     def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         reports = read_reports(session, fresh_s=None)
         own_report = reports.pop(self._node, NodeReport())
-        return self._needed_for_mirror(own_report) or self._service_not_up_elsewhere(
+        self._may_have_mirror = any(map(has_mirror, own_report.work))
+        return self._needed_for_mirror(own_report, NOT_DRAINED) or self._service_not_up_elsewhere(
             own_report, reports, tenures
         )
 
-    def _needed_for_mirror(self, own_report: NodeReport) -> Obstacle | None:
+    def _has_become_only_copy(self, session: Session) -> Obstacle | None:
+        """Object if a mirror has broken during the drain."""
+        if self._node not in alive_nodes(session):
+            return None
+        reports = read_reports(session, [self._node], fresh_s=None)
+        return self._needed_for_mirror(reports.get(self._node, NodeReport()), MUST_STAY_UP)
+
+    def _needed_for_mirror(self, own_report: NodeReport, state: str) -> Obstacle | None:
         """Object while the node has the only current copy, which even a standby may have."""
         for work in own_report.work:
             if has_only_copy(self._node, work):
                 return Obstacle(
-                    f"{self._node} {NOT_DRAINED}: it has the only current copy of the disk of {work.role}",
+                    f"{self._node} {state}: it has the only current copy of the disk of {work.role}",
                     hint="wait until the other half has caught up; `polity status` shows the progress",
                 )
         return None

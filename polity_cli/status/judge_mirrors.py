@@ -8,11 +8,11 @@ from polity_cli.status.work import Level, Mirror, Problem, Reported, RoleFacts, 
 from polity_cli.system.clock import utc
 from polity_cli.wire.mirrors import MirrorState, has_mirror
 
-_NEW_DISK = "polity attaches no failed disk: the manual's recipe for a mirrored disk says how to replace it"
+_NEW_DISK = 'see "Replace a disk" in the manual. Never erase a disk that has the only current copy'
 _WAIT = "keep both nodes up until that has finished"
 _WORDS: dict[str, tuple[str, str]] = {
     MirrorState.FROZEN: ("has frozen the writes on {node}", "restore the link, or that node's quorum"),
-    MirrorState.DOWN: ("is not up on {node}", "see the kernel's log there"),
+    MirrorState.DOWN: ("is not up on {node}", "its disk may have failed: see the kernel's log there"),
     MirrorState.DISKLESS: ("has lost its disk on {node}", _NEW_DISK),
     MirrorState.PEER_DISKLESS: ("has a disk only on {node}", _NEW_DISK),
     MirrorState.DISCONNECTED: (
@@ -69,6 +69,12 @@ def _blocked(role: str, halves: Sequence[Reported]) -> Problem:
         f"{role} starts once the current copy is back. If that is lost, "
         f"`polity service accept-loss {shell_word(role)}` on the node with the other copy says what to do"
     )
+    for node, work, *_ in halves:
+        if work.only_copy_on == node and work.mirror_state == MirrorState.DISCONNECTED:
+            hint = (
+                f"{role} starts once both halves are connected. If the other one is lost, "
+                f"`polity service accept-loss {shell_word(role)}` on {node} says what to do"
+            )
     return Problem(Level.ERROR, ProblemKind.BLOCKED, role, f"{role} is blocked: {causes}", hint)
 
 

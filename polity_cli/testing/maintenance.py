@@ -65,6 +65,9 @@ class _FakeObjections(Objections):
     def _stands_by(self, session: Session, role: str) -> bool:
         return self._node in self._blocks.waiters(role)
 
+    def _has_become_only_copy(self, session: Session) -> None:
+        pass
+
     def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         pass
 

@@ -6,7 +6,7 @@ from tests.hosts import recipe_pages
 from tests.machines.trial import LVM, Docker, Podman, PostgreSQL, Trial
 
 
-def _pin_mount(trial: Trial) -> None:
+def pin_mount(trial: Trial) -> None:
     """A loop device keeps the mount busy, and has no process that polity could kill."""
     trial.holder.do("cd /var/lib/postgresql; truncate --size=1M pin; losetup --find pin")
     trial.start_clock()
@@ -44,7 +44,7 @@ def process_in_mount(trial: Trial) -> None:
 
 
 def busy_mount(trial: Trial) -> None:
-    _pin_mount(trial)
+    pin_mount(trial)
     trial.transfer()
     trial.watch(1.5 * trial.lease_s)
     assert trial.has_work(trial.holder), "the mount was not busy"
@@ -69,7 +69,7 @@ def cut_slow_stop(trial: Trial) -> None:
 
 
 def cut_busy_mount(trial: Trial) -> None:
-    _pin_mount(trial)
+    pin_mount(trial)
     trial.holder.cut_cable()
     trial.expect_reset()
     trial.expect_take_over()

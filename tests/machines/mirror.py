@@ -12,9 +12,9 @@ from typing import Any
 from tests.hosts import recipe_pages
 from tests.hosts.package import run
 from tests.machines import events
-from tests.machines.judges import Client, Lookout
+from tests.machines.judges import Lookout
 from tests.machines.site import Machine, Site, until
-from tests.machines.trial import PostgreSQL, Trial
+from tests.machines.trial import PostgreSQL
 
 _LINK = 2
 """The network card of DRBD."""
@@ -34,9 +34,7 @@ class Mirror(PostgreSQL):
         self.site.on_both(lambda machine: self.make_half(machine, machine.name))
         for machine in self.site.machines:
             self.follow("Set it up", machine)
-        Trial.settle(self)
-        self.client = Client(self.site, self.holder)
-        self.client.wait_for_commits()
+        self.start_client()
 
     def make_half(self, machine: Machine, prompt: str) -> None:
         section = self.section("Make the mirror")
@@ -96,7 +94,8 @@ class Mirror(PostgreSQL):
 
     def lose_disk(self, machine: Machine) -> None:
         """Makes each access fail. The disk returns with its data at the next boot."""
-        unbind = f"basename $(realpath /sys/block/vdc/device) | tee unbound >{_DRIVER}/unbind"
+        device = "$(dirname $(grep -lx own /sys/block/*/serial))/device"
+        unbind = f"basename $(realpath {device}) | tee unbound >{_DRIVER}/unbind"
         self.ride_out(lambda: machine.do(unbind), f"has lost its disk on {machine.name}")
 
     def lose_link(self) -> None:
@@ -138,6 +137,8 @@ def link_then_holder(trial: Mirror) -> None:
     trial.lose_link()
     trial.holder.pull_plug()
     trial.expect_block()
+    trial.holder.switch_on()
+    trial.client.wait_for_commits()  # it needs no peer
     trial.holder.mend_cable(_LINK)
 
 
@@ -154,14 +155,29 @@ def paused_holder(trial: Mirror) -> None:
     _outlast_old_holder(trial, trial.holder.resume)
 
 
-def _outlast_old_holder(trial: Mirror, wake: Callable[[], None]) -> None:
+def _outlast_old_holder(trial: Mirror, wake: Callable[[], object]) -> None:
     """Both have a mount for a while, each of its own copy."""
-    until(lambda: trial.has_work(trial.standby), "the take-over")
+    with trial.overlapping():
+        trial.expect_take_over()
+        trial.client.wait_for_commits()
+        wake()
+        trial.expect_stop()
+
+
+def stuck_holder(trial: Mirror) -> None:
+    """It cannot unmount, and its kernel keeps the link, so the standby has to cut it."""
+    events.pin_mount(trial)
+    trial.holder.cut_cable()
+    _outlast_old_holder(trial, lambda: trial.holder.do("losetup --detach-all"))
+
+
+def holder_loses_power(trial: Mirror) -> None:
+    """On a direct cable, the standby also loses the carrier, and with it the address."""
+    trial.holder.pull_plug()
+    trial.standby.do(f"ip link set eth{_LINK} down; ip address flush eth{_LINK}")
+    trial.expect_take_over()
     trial.client.wait_for_commits()
-    wake()
-    until(lambda: (seen := trial.holder.look()) and not seen["work"], "the stop")
-    time.sleep(5)  # until the lookout has seen it too
-    trial.lookout.on_both.clear()
+    trial.standby.do(f"ip link set eth{_LINK} up")
 
 
 def holder_loses_disk(trial: Mirror) -> None:
@@ -227,6 +243,7 @@ def new_server(trial: Mirror) -> None:
     _erase(new)
     new.switch_on()
     new.install(trial.site.folder / "current.deb")
+    new.make_serf_patient()
     new.do(f"echo {key} | polity join 10.0.0.3 --timeout 500")
     trial.make_half(new, "db2")
     trial.follow("Set it up", new)
@@ -242,12 +259,13 @@ EVENTS = {
         events.transfer,
         link,
         paused_holder,
-        events.pulled_plug,
+        holder_loses_power,
         standby_loses_power,
         witness_loses_power,
         all_lose_power,
         link_then_holder,
         isolated_holder,
+        stuck_holder,
         holder_loses_disk,
         standby_loses_disk,
         death_during_resync,

@@ -139,6 +139,9 @@ class Machine:
         self.write("polity.deb", package.read_bytes())
         self.do("dpkg -i polity.deb; sync")
 
+    def make_serf_patient(self) -> None:
+        self.write("/etc/serf/slow.json", b'{"profile": "wan"}')
+
     def do(self, script: str) -> str:
         """Runs a script as root. It must succeed; returns its output."""
         answer = self._ask(script, PATIENCE_S)
@@ -199,7 +202,7 @@ class Site:
         def join(machine: Machine) -> None:
             machine.switch_on()
             machine.install(package)
-            machine.write("/etc/serf/slow.json", b'{"profile": "wan"}')  # fewer probes, with more patience
+            machine.make_serf_patient()
             machine.do(f"echo {key} | polity join 10.0.0.3 --no-vote --timeout 500; sync")
 
         self.on_both(join)

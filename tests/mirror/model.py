@@ -3,9 +3,9 @@
 Claims: no stale copy works, and the only current copy is never overwritten. The model has no work lock, so
 either half may try to start at any time. Each write of the mark may arrive late, even after a boot.
 
-It assumes that a disk fails only while the other copy is current, or once the mark names it and the other
-half is demoted: DRBD thaws a stale primary that meets a diskless peer. It also assumes that a rescue takes
-longer than DRBD's time-out.
+It assumes that a disk fails only while the other copy is current, or once the mark names it. In that case
+its half is primary, or neither is: DRBD thaws a stale primary that meets a diskless secondary. It also
+assumes that a rescue takes longer than DRBD's time-out, and that `was_proven` follows DRBD without delay.
 """
 
 import sys
@@ -76,7 +76,10 @@ def rescued(world):
 
 def thawed(world):
     """End the work, and only then let frozen writes complete."""
-    return world.with_own(is_working=False)._replace(pair=drbd.demote(drbd.resume(world.pair)))
+    pair = drbd.resume(world.pair)
+    if rules.must_disconnect(world.half):
+        pair = drbd.disconnect(pair)
+    return world.with_own(is_working=False)._replace(pair=drbd.demote(pair))
 
 
 def _sent(world, call, value):
@@ -138,7 +141,7 @@ def _handler_steps(world):
 def _drbd_steps(world):
     if world.own.is_working:
         yield "confirms a write", world._replace(pair=drbd.write(world.pair))
-    for step in (drbd.up, drbd.finish_resync):
+    for step in (drbd.attach, drbd.finish_resync):
         yield step.__name__, world._replace(pair=step(world.pair))
     if pair := drbd.time_out(world.pair):
         handler = Call("read") if pair.own.half.is_frozen else None
@@ -155,7 +158,8 @@ def _faults(world):
     dead = world.with_own(is_working=False, keeper=None, handler=None)
     yield "crashes", dead._replace(pair=drbd.crash(pair))
     is_marked = world.own.current is Current.OWN and Current.BOTH not in world.own.in_flight
-    if (is_marked and not pair.other.half.is_primary) or (pair.other.has_all and not pair.other.stored):
+    thaws_peer = pair.other.half.is_primary and not world.half.is_primary
+    if (is_marked and not thaws_peer) or (pair.other.has_all and not pair.other.stored):
         yield "loses its disk", world._replace(pair=drbd.fail_disk(pair))
     is_at_rest = not any(node.keeper or node.handler for node in (world.own, world.other))
     if is_at_rest and world.half.is_connected == pair.other.half.is_connected == pair.is_linked:

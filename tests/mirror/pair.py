@@ -13,7 +13,7 @@ UP_TO_DATE, CONSISTENT, OUTDATED, INCONSISTENT, DISKLESS, UNKNOWN = DiskState
 
 
 class Side(NamedTuple):
-    half: Half = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+    half: Half = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE, was_proven=True)
     has_all: bool = True
     """Whether the disk has each confirmed write."""
     is_ahead: bool = False
@@ -23,7 +23,8 @@ class Side(NamedTuple):
     """While the disk is detached: the states with which it returns."""
 
     def showing(self, **fields):
-        return self._replace(half=self.half._replace(**fields))
+        half = self.half._replace(**fields)
+        return self._replace(half=half._replace(was_proven=half.is_proven))
 
 
 class Pair(NamedTuple):
@@ -149,10 +150,25 @@ def handshake(pair):
     if _is_refused(*sides) or _is_refused(*reversed(sides)):
         apart = (side.showing(link=MirrorLink.STANDALONE)._replace(discards=False) for side in sides)
         return Pair(*apart, is_linked=False)
+    if _is_aborted(*sides):
+        return _aborted(pair)
+    if _is_aborted(*reversed(sides)):
+        return _aborted(pair.swapped()).swapped()
     for side, peer, is_target in zip(sides, reversed(sides), targets, strict=True):
         if is_target and side.has_all and not peer.has_all:
             raise Violation("the only current copy is overwritten")
     return _with(Pair(), *map(_connected, sides, targets))
+
+
+def _is_aborted(side, peer):
+    is_waiting = side.half.is_frozen and side.half.is_up_to_date and not side.is_ahead
+    return is_waiting and peer.half.disk is CONSISTENT
+
+
+def _aborted(pair):
+    """A frozen primary that meets a rebooted peer confirms its pending writes, and hangs up."""
+    other = pair.other.showing(disk=UP_TO_DATE)._replace(has_all=False)
+    return Pair(pair.own._replace(is_ahead=True), other, is_linked=False)
 
 
 def _is_target(side, peer):
@@ -190,10 +206,10 @@ def finish_resync(pair):
 # Commands
 
 
-def up(pair):
+def attach(pair):
     if pair.own.half.link is not MirrorLink.DOWN:
         return None
-    return _with(pair, pair.own._replace(half=Half(MirrorLink.CONNECTING, *pair.own.stored), stored=None))
+    return _with(pair, pair.own._replace(half=Half(MirrorLink.STANDALONE, *pair.own.stored), stored=None))
 
 
 def connect(pair, *, discards):
@@ -201,6 +217,12 @@ def connect(pair, *, discards):
     if half.link is not MirrorLink.STANDALONE or (discards and half.is_primary):
         return None
     return _with(pair, pair.own.showing(link=MirrorLink.CONNECTING)._replace(discards=discards))
+
+
+def disconnect(pair):
+    """Hang up by force, so that the peer sees a lost link."""
+    peer_disk = UNKNOWN if pair.own.half.is_connected else pair.own.half.peer_disk
+    return Pair(_parted(pair.own, MirrorLink.STANDALONE, peer_disk), pair.other, is_linked=False)
 
 
 def asks_before_promotion(half):
@@ -227,4 +249,6 @@ def resume(pair):
 
 
 def demote(pair):
+    if pair.own.stored and pair.own.half.link is MirrorLink.STANDALONE:  # DRBD shows that as Unconfigured
+        return crash(pair)
     return None if pair.own.half.is_frozen else _with(pair, pair.own.showing(is_primary=False))

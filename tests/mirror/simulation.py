@@ -43,6 +43,7 @@ class Fault(Enum):
     LINK = "the link of DRBD fails for so many seconds"
     DISK = "its disk fails until its next boot"
     NEW_DISK = "it gets an empty disk, while it is off"
+    BUSY = "each demotion fails for so many seconds"
     NO_HANDLER = "handlers die at once from now on"
     ACCEPT = "a user accepts the loss on it"
 
@@ -59,6 +60,7 @@ class Mirrored(Ties):
         self._has_handlers = True
         self._paused = set()
         self._cut_until_s = 0.0
+        self._busy_until_s = 0.0
         self._linked_s = 0.0
         self._connected_s = 0.0
         self._later(_TICK_S, self._tick)
@@ -74,6 +76,12 @@ class Mirrored(Ties):
         patch.setattr(drbd, "disk_id", lambda _: self._disk_ids[current().node])
         patch.setattr(drbd, "run", self._run_tool)
         patch.setattr(handler.Note, "save", lambda note: self._notes.update({current().node: note}))
+        patch.setattr(handler.Note, "load", self._load_note)
+
+    def _load_note(self, resource):
+        if current().node not in self._notes:
+            raise Unfit(f"{resource} has no note")
+        return self._notes[current().node]
 
     def on_start(self, machine):
         self.starts.append((machine.node, self._net.now_s))
@@ -160,13 +168,17 @@ class Mirrored(Ties):
         ):
             self.accuse(f"R2: {node} confirms frozen writes")
         steps = {
-            "adjust": kernel.up,
+            "new-resource": lambda pair: pair,
+            "new-minor": lambda pair: pair,
+            "attach": kernel.attach,
+            "disconnect": kernel.disconnect,
             "connect": partial(kernel.connect, discards="--discard-my-data" in words),
             "primary": partial(kernel.promote, force="--force" in words),
             "secondary": kernel.demote,
             "resume-io": kernel.resume,
         }
-        if not self._do(node, steps[verb]):
+        is_busy = verb == "secondary" and self._net.now_s < self._busy_until_s
+        if is_busy or not self._do(node, steps[verb]):
             raise Unfit(f"DRBD refuses {verb}")
         return ""
 
@@ -179,6 +191,7 @@ class Mirrored(Ties):
         match incident.kind:
             case Kind.CRASH if node in _NODES:
                 self._paused.discard(node)
+                self._notes.pop(node, None)
                 self._do(node, kernel.crash)
                 for process in self._handlers:
                     if process.node == node:
@@ -194,6 +207,8 @@ class Mirrored(Ties):
             case Fault.NEW_DISK:
                 self._disk_ids[node] = "C" * 16
                 self._do(node, kernel.replace_disk)
+            case Fault.BUSY:
+                self._busy_until_s = self._net.now_s + float(incident.to[0])
             case Fault.NO_HANDLER:
                 self._has_handlers = False
             case Fault.ACCEPT:

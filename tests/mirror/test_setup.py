@@ -87,6 +87,12 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
     assert [flaw.text for flaw in mirror().flaws()] == [str(refusal.value)]
 
 
+def test_an_nfs_server_gets_a_warning(texts):
+    definition = Definition("files", ("srv.mount", "nfs-server.service"), fence="disk")
+    (warning,) = MirrorStorage(definition, ["/dev/drbd0"]).admit("db1")
+    assert "must use the role's address" in warning
+
+
 def test_a_primary_without_its_peer_is_not_adopted(texts):
     texts["status"] = STATUS.replace("SyncSource", "WFConnection")
     with pytest.raises(Unfit, match="cannot tell whether that copy is current"):

@@ -44,3 +44,10 @@ def test_the_holder_writes_again_without_a_restart(incidents):
     world = play([*incidents, Incident(30.0, "all", Kind.CLEAR)])
     assert not world.stops
     assert any(45 < at_s < 50 for _, at_s in world.writes)
+
+
+@pytest.mark.release
+def test_a_deposed_half_that_stays_primary_is_cut_off():
+    busy = Incident(4.0, "all", Fault.BUSY, ("40",))
+    world = play([busy, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(45.0, "all", Kind.CLEAR)])
+    assert any(node == "n1" and at_s < 40 for node, at_s in world.writes)

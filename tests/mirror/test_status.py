@@ -1,23 +1,28 @@
 """What status and metrics show of a mirror, from the state of each half."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from polity_cli.consensus import rescue
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tenure import Tenure, marked_claim
+from polity_cli.errors import StillWorking
 from polity_cli.http.metrics import _mirrors
+from polity_cli.maintenance import objections
 from polity_cli.status.judge import judge
-from polity_cli.system.clock import utc
+from polity_cli.system.clock import Deadline, utc
+from polity_cli.units.setup import mirrors
 from polity_cli.units.storage.mirror import marks
 from polity_cli.units.storage.mirror.findings import MirrorView, fields_of
 from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
-from tests.mirror.pair import DISKLESS, INCONSISTENT, UP_TO_DATE
+from tests.mirror.pair import CONSISTENT, DISKLESS, INCONSISTENT, UP_TO_DATE
 from tests.status.facts import NOW, held, service
 
-ALONE = Half(MirrorLink.CONNECTING, UP_TO_DATE)
+ALONE = Half(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
 WHOLE = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
 
 
@@ -72,6 +77,28 @@ def test_a_stale_copy_blocks_the_role_only_once_the_holder_is_known_to_be_gone()
     work = judged(service(held("db1"), waiting=(), idle="lease_over"), db2=stale)
     assert [problem.kind for problem in work.problems] == ["blocked", "degraded_mirror"]
     assert f"only db1 has had a current copy of r0 since {utc(NOW - 60)}" in work.problems[0].text
+
+
+def test_the_hint_for_a_loss_names_the_node_with_the_better_copy():
+    rebooted = report("unfit", Half(MirrorLink.CONNECTING, CONSISTENT), Current.OWN)
+    work = judged(service(held("db1"), waiting=(), idle="lease_over"), db1=rebooted)
+    assert "accept-loss web` on db1" in work.problems[0].hint
+
+
+def test_no_loss_is_accepted_while_the_current_copy_is_up(monkeypatch):
+    current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
+    monkeypatch.setattr(mirrors, "read_reports", lambda *_, **__: {"db1": current})
+    with pytest.raises(StillWorking, match="db1 is up"):
+        mirrors._check_no_better_copy(SimpleNamespace(node="db2"), "web", Deadline(1))
+
+
+def test_a_drain_notices_a_mirror_that_has_broken_meanwhile(monkeypatch):
+    current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
+    monkeypatch.setattr(objections, "read_reports", lambda *_, **__: {"db1": current})
+    monkeypatch.setattr(objections, "alive_nodes", lambda _: ["db1"])
+    monkeypatch.setattr(objections, "check_dispensable", lambda *_: None)
+    monkeypatch.setattr(objections.Objections, "_needed_for_quorum", lambda *_: None)
+    assert "only current copy" in str(objections.Objections("db1", None).to_switching_off(None, {}))
 
 
 def test_a_rescue_makes_the_mark_unknown():

@@ -56,9 +56,20 @@ def a_disk_that_is_only_consistent_works_alone(patch):
     shipped = rules.may_work_alone
 
     def may_work_alone(current, half):
-        return shipped(current, half._replace(disk=pair.UP_TO_DATE) if half.disk is pair.CONSISTENT else half)
+        trusted = half._replace(disk=pair.UP_TO_DATE, was_proven=True)
+        return shipped(current, trusted if half.disk is pair.CONSISTENT else half)
 
     patch.setattr(rules, "may_work_alone", may_work_alone)
+
+
+@bug(MirrorModel(("crashes",)))
+def a_failed_handshake_proves_a_copy(patch):
+    patch.setattr(rules.Half, "is_proven", rules.Half.is_up_to_date)
+
+
+@bug(MirrorModel(("cut", "loses its disk")))
+def a_diskless_half_thaws_its_stale_peer(patch):
+    patch.setattr(rules, "must_disconnect", lambda half: False)
 
 
 @bug(MirrorModel(("leave", "loses its disk")))

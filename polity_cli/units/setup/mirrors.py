@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.work_locks import lock_of
@@ -11,7 +12,7 @@ from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.definition import Definition
 from polity_cli.units.storage import registry
-from polity_cli.units.storage.mirror import drbd, marks, rules
+from polity_cli.units.storage.mirror import drbd, handler, marks, rules
 from polity_cli.units.storage.mirror.marks import Copy, Mark
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
@@ -53,7 +54,7 @@ class Loss(NamedTuple):
 def find_loss(session: Session, role: str, resource: Resource, deadline: Deadline) -> Loss | None:
     """Return None if this node's copy can start without a loss. Raises PolityError if it cannot at all."""
     mark = marks.read(session, resource.name)
-    half = drbd.observe(resource.minor)
+    half = drbd.observe(resource.minor)._replace(was_proven=handler.was_proven(resource.name))
     if not half.is_usable:
         raise Unfit(
             f"{session.node} has no complete copy of {resource.name}: its disk is {half.disk}",
@@ -74,7 +75,20 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
             f"nothing was done: {worker} may still run {role}",
             hint=f"if it is dead, wait for its lease, or see `polity service unblock {shell_word(role)}`",
         )
+    _check_no_better_copy(session, role, deadline)
     since_at = marks.since(session, mark)
     if mark.seen_by(copy) is Current.OTHER and since_at:
         return Loss(mark, copy, f"all that {mark.node} has written to {resource.name} since {utc(since_at)}")
     return Loss(mark, copy, f"all that the other node may have written to {resource.name} alone")
+
+
+def _check_no_better_copy(session: Session, role: str, deadline: Deadline) -> None:
+    """Raise StillWorking if another node answers, and has a copy that can start."""
+    reports = read_reports(session, roles=[role], fresh_s=None, deadline=deadline)
+    reports.pop(session.node, None)
+    for node, report in reports.items():
+        if any(work.role == role and has_mirror(work) and not work.mirror_obstacle for work in report.work):
+            raise StillWorking(
+                f"nothing was done: {node} is up, and has a current copy for {role}",
+                hint="restore the link of DRBD, and this copy catches up without a loss",
+            )

@@ -66,7 +66,7 @@ def _cause(view: MirrorView) -> str:
         return f"only {view.only_copy_on} has had a current copy of {name}{since}"
     if not half.is_usable:
         return f"its copy of {name} is incomplete"
-    if not half.is_up_to_date:
+    if not half.is_proven:
         return f"its copy of {name} may be stale, and DRBD has not yet compared it with the other"
     if view.may_promote:
         return f"{name} is no longer primary"

@@ -35,6 +35,7 @@ class Note(NamedTuple):
     minor: int
     disk_id: str
     role: str
+    was_proven: bool = False
 
     def save(self) -> None:
         os.makedirs(FOLDER, exist_ok=True)
@@ -48,6 +49,14 @@ class Note(NamedTuple):
             raise Unfit(f"no service with --fence disk has used the resource {resource!r} since the boot")
         data = json.loads(text)
         return Note(*(data[field] for field in Note._fields))
+
+
+def was_proven(resource: str) -> bool:
+    """Return what a supervisor has last noted for `Half.was_proven` since the boot."""
+    try:
+        return Note.load(resource).was_proven
+    except Unfit:
+        return False
 
 
 def answer(client: Client, note: Note) -> str:
@@ -73,7 +82,7 @@ def win(session: Session, note: Note) -> str:
         return f"{session.node} does not have the work lock of {note.role}"
     copy = Copy(session.node, note.disk_id)
     mark = marks.read(session, note.resource)
-    half = drbd.observe(note.minor)
+    half = drbd.observe(note.minor)._replace(was_proven=note.was_proven)
     if half.is_connected:
         return "the peer is back"
     if not rules.may_work_alone(mark.seen_by(copy), half):

@@ -23,6 +23,8 @@ _AT_REST_S = 30.0
 """Between two readings otherwise, which only a very late write can make differ."""
 _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
+_HANDSHAKE_S = 0.9
+"""A connection that lasts from one check to the next was accepted by both halves."""
 
 
 class Keeper:
@@ -30,11 +32,12 @@ class Keeper:
         self.resource = resource
         self.view = MirrorView(resource.name, Half())
         self.repair_error = ""
-        self._note = Note(resource.name, resource.minor, "", role)
+        self._note = Note(resource.name, resource.minor, "", role, handler.was_proven(resource.name))
         self._changed_s = -inf
         self._read_s = -inf
         self._repaired_s = -inf
         self._frozen_since_s = inf
+        self._proven_since_s = inf
 
     @property
     def frozen_s(self) -> float:
@@ -43,16 +46,24 @@ class Keeper:
 
     def observe(self) -> Half:
         """Return the state of DRBD now. Raises OSError."""
-        half = drbd.observe(self.resource.minor)
+        half = self._with_proof(drbd.observe(self.resource.minor))
         earlier = self.view.half
         if half.disk is not DiskState.DISKLESS and (half.disk is not earlier.disk or not self._note.disk_id):
             self._identify_disk()
+        if half.was_proven != self._note.was_proven:
+            self._save(self._note._replace(was_proven=half.was_proven))
         if half._replace(synced_percent=0) != earlier._replace(synced_percent=0):
             logger.debug("%s: DRBD shows %s", self.resource.name, half)
             self._changed_s = boottime_s()
         self._frozen_since_s = min(self._frozen_since_s, boottime_s()) if half.is_frozen else inf
         self.view = self.view._replace(half=half)
         return half
+
+    def _with_proof(self, half: Half) -> Half:
+        half = half._replace(was_proven=self._note.was_proven and half.is_up_to_date)
+        self._proven_since_s = min(self._proven_since_s, boottime_s()) if half.is_proven else inf
+        has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
+        return half._replace(was_proven=half.was_proven or has_lasted)
 
     def _identify_disk(self) -> None:
         """Leave the handler its note. A disk that is just failing keeps its number, and stops no work."""
@@ -62,7 +73,9 @@ class Keeper:
             if self._note.disk_id:
                 return
             raise
-        note = self._note._replace(disk_id=disk_id)
+        self._save(self._note._replace(disk_id=disk_id))
+
+    def _save(self, note: Note) -> None:
         note.save()
         self._note = note
 
@@ -107,24 +120,27 @@ class Keeper:
         return current
 
     def _repair(self, current: Current) -> None:
-        half = self.view.half
-        if half.link is MirrorLink.DOWN:
-            words = ["adjust"]  # unlike `up`, it completes an earlier attempt
-        elif half.link is not MirrorLink.STANDALONE or (half.is_primary and current is Current.OTHER):
-            return
-        elif rules.must_discard(current, half):
-            words = ["connect", "--discard-my-data"]
-        else:
-            words = ["connect"]
-        if not self.repair_error:
-            logger.info("runs `drbdadm %s %s`", " ".join(words), self.resource.name)
         try:
-            drbd.run("drbdadm", *words, self.resource.name)
+            if self.view.half.link is MirrorLink.DOWN:
+                # `up` and `adjust` do nothing while the link's address is missing, as without a carrier.
+                for step in ("new-resource", "new-minor", "attach"):
+                    self.administer(step)
+                current = Current.UNKNOWN  # the mark was read before this disk was known
+            self._connect(current)
             self.repair_error = ""
         except Unfit as error:
             self.repair_error = str(error)
         self._repaired_s = boottime_s()
         self.observe()
+
+    def _connect(self, current: Current) -> None:
+        half = self.observe()
+        if half.link is not MirrorLink.STANDALONE:
+            return
+        if rules.must_discard(current, half):
+            self.administer("connect", "--discard-my-data")
+        elif current is not Current.OTHER:
+            self.administer("connect")
 
     def may_thaw(self, client: Client) -> bool:
         """Return whether a quorum would let the frozen writes complete. Stand in for an overdue handler."""
@@ -137,6 +153,12 @@ class Keeper:
                 self.command("resume-io")  # only this thread could release the mark meanwhile
                 return True
         return False
+
+    def administer(self, *words: str) -> None:
+        """Run a command of drbdadm, and log it unless it keeps failing. Raises Unfit."""
+        if not self.repair_error:
+            logger.info("runs `drbdadm %s %s`", " ".join(words), self.resource.name)
+        drbd.run("drbdadm", *words, self.resource.name)
 
     def command(self, name: str, *options: str) -> None:
         """Run a command of drbdsetup, which works even while DRBD's files have an error. Raises Unfit."""

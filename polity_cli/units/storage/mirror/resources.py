@@ -88,7 +88,8 @@ def devices_below(source: str) -> list[str]:
 def find(device: str) -> Resource:
     """Return the resource of a device. Raises Unfit."""
     host = os.uname().nodename
-    for resource in _resources(_parse(drbd.run("drbdadm", "dump")), host):
+    dump = drbd.run("drbdadm", "dump", "--dry-run")  # or else it fails while an address is missing
+    for resource in _resources(_parse(dump), host):
         if resource.is_at(device):
             return resource
     raise Unfit(
@@ -123,7 +124,10 @@ def flaws(resource: Resource) -> Iterator[Flaw]:
     if not resource.asks_polity:
         lines.append(f'handlers {{ fence-peer "{shutil.which("polity") or "polity"} service fence-peer"; }}')
     if lines:
-        hint = f"put that into its file in /etc/drbd.d on both nodes, and {adjust}"
+        hint = (
+            "merge that into its file in /etc/drbd.d on both nodes, with one section of each name, and "
+            f"{adjust}. From then until `add` succeeds, a lost link freezes the writes"
+        )
         yield Flaw(Effect.UNFIT, f"DRBD's resource {resource.name} lacks `{' '.join(lines)}`", hint)
     elif lines := _lacking_lines(_options_in_force(resource)):
         yield Flaw(Effect.UNFIT, f"DRBD runs {resource.name} without `{' '.join(lines)}`", adjust)

@@ -54,6 +54,8 @@ class Half(NamedTuple):
     is_frozen: bool = False
     synced_percent: int = 0
     """The progress of a resync."""
+    was_proven: bool = False
+    """Whether the supervisor has seen `is_proven` last, and the disk has been up to date ever since."""
 
     @property
     def is_connected(self) -> bool:
@@ -81,6 +83,12 @@ class Half(NamedTuple):
         """Whether DRBD has compared the copies. Beside a diskless peer, it calls any copy up to date."""
         return self.is_connected and self.peer_disk is not DiskState.DISKLESS
 
+    @property
+    def is_proven(self) -> bool:
+        """Whether "up to date" can be believed. Any handshake gives a disk that state, even a failed one."""
+        knows_peer_disk = self.peer_disk not in (DiskState.UNKNOWN, DiskState.DISKLESS)
+        return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
+
 
 def may_work_alone(current: Current, half: Half) -> bool:
     """Return whether this half may win the mark.
@@ -88,7 +96,7 @@ def may_work_alone(current: Current, half: Half) -> bool:
     A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
     disk returns as Consistent, as any disk does after a boot. So that state is never enough.
     """
-    return half.is_up_to_date and current in (Current.BOTH, Current.OWN, Current.ACCEPTED)
+    return half.is_proven and current in (Current.BOTH, Current.OWN, Current.ACCEPTED)
 
 
 def may_promote(current: Current, half: Half) -> bool:
@@ -100,6 +108,8 @@ def may_promote(current: Current, half: Half) -> bool:
         return half.is_usable
     if current is Current.UNKNOWN:
         return half.is_up_to_date and half.sees_peer_disk
+    if current is Current.OWN and half.is_connected:
+        return half.is_up_to_date
     return may_work_alone(current, half)
 
 
@@ -124,6 +134,19 @@ def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | No
 def must_discard(current: Current, half: Half) -> bool:
     """Return whether this half gives up its own changes if DRBD finds a split brain."""
     return current is Current.OTHER and not half.is_primary
+
+
+def may_preempt(current: Current, half: Half) -> bool:
+    """Return whether the node with the work lock may cut the link to a peer that stays primary."""
+    return half.is_peer_primary and may_work_alone(current, half)
+
+
+def must_disconnect(half: Half) -> bool:
+    """Return whether a primary must stop calling its peer before it is demoted.
+
+    DRBD thaws a stale primary that meets a diskless secondary.
+    """
+    return half.disk is DiskState.DISKLESS and half.link is MirrorLink.CONNECTING
 
 
 def must_stop(current: Current, half: Half) -> bool:

@@ -3,6 +3,7 @@
 import errno
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 from polity_cli.client.client import Client
@@ -10,6 +11,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.interface import Access, Condition, Storage
@@ -21,10 +23,15 @@ from polity_cli.wire.ties import Effect, Flaw
 
 _PROMOTION_S = 60.0
 """DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
+_PREEMPT_S = 15.0
+"""A peer that is still primary after this time has a living kernel, and nothing that demotes it."""
+_DEMOTION_S = 3.0
+"""A demotion fails while udev or blkid has the device open."""
 _STALLED_S = 5.0
 """Frozen writes are reported after this time. The handler usually needs a fraction of it."""
 _LEAVE_S = 10.0
 """How long a shutdown waits for the peer."""
+_NFS_SERVERS = frozenset({"nfs-server.service", "nfs-kernel-server.service"})
 
 
 class MirrorStorage(Storage):
@@ -59,6 +66,11 @@ class MirrorStorage(Storage):
                 f"{resource.name} is primary on {node}, and polity cannot tell whether that copy is current",
                 hint="connect both halves with their disks first; /proc/drbd shows their state",
             )
+        if _NFS_SERVERS.intersection(self._definition.units):
+            return [
+                "NFS clients must use the role's address: through a node's own address, a deposed holder can "
+                "confirm writes that the mirror then discards"
+            ]
         return []
 
     def flaws(self) -> Iterator[Flaw]:
@@ -109,6 +121,7 @@ class MirrorStorage(Storage):
         for flaw in resources.flaws(keeper.resource):
             raise Unfit(flaw.text, hint=flaw.hint)
         deadline = Deadline(_PROMOTION_S)
+        patience = Deadline(_PREEMPT_S)
         while True:
             access.confirm()
             current = keeper.update_mark(access.client, is_working=True)
@@ -117,6 +130,8 @@ class MirrorStorage(Storage):
                 raise Unfit(flaw.text, hint=flaw.hint)
             if keeper.view.half.is_primary:
                 return
+            if not patience.left_s() and rules.may_preempt(current, keeper.view.half):
+                keeper.administer("disconnect", "--force")  # without force, DRBD outdates this copy
             try:
                 keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
             except Unfit:
@@ -152,9 +167,20 @@ class MirrorStorage(Storage):
             return
         if half.is_frozen:
             keeper.command("resume-io")
-        keeper.command("secondary")
+        if rules.must_disconnect(half):
+            keeper.administer("disconnect", "--force")
+        self._demote()
         if keeper.observe().is_primary:
             raise Unfit(f"{keeper.resource.name} is still primary", hint="see /proc/drbd")
+
+    def _demote(self) -> None:
+        deadline = Deadline(_DEMOTION_S)
+        while deadline.left_s():
+            with suppress(Unfit):
+                self._keeper.command("secondary")
+                return
+            Stop().wait(self.check_s)
+        self._keeper.command("secondary")
 
     def prepare_shutdown(self) -> None:
         """Leave in order, so that the holder's writes need not wait for a time-out."""
