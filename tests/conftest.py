@@ -108,7 +108,7 @@ _LONGEST = frozenset(
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    if config.option.markexpr.endswith("not slow") and collection_path in _SIMULATIONS:
+    if "not slow" in config.option.markexpr and collection_path in _SIMULATIONS:
         return True
     return None
 

@@ -9,7 +9,6 @@ from functools import partial
 
 import pytest
 
-from tests.hosts.fixtures import Sites
 from tests.hosts.hosts import node_json, on_all, wait_for, wait_until_together
 from tests.hosts.machine import Host, Site
 from tests.hosts.page import installation
@@ -51,10 +50,10 @@ def without_cron(host: Host) -> Iterator[None]:
     host.do("systemctl start cron || true")
 
 
-@pytest.fixture(scope="module")
-def site(new_site: Sites) -> Site:
+@pytest.fixture
+def site(site_of: Callable[[int], Site]) -> Site:
     """Three hosts whose voters are hooks, with a founded polity."""
-    made = new_site()
+    made = site_of(3)
     files, _, restart = installation("Serf hook").rpartition("\n")
     for host in made.hosts:
         host.do(files)
@@ -69,12 +68,13 @@ def site(new_site: Sites) -> Site:
 def agents(site: Site) -> Site:
     """Like `site`, but with agents, since hooks are slow on a busy machine."""
     on_all(site, installation("Agent service"))
+    wait_until_together(site)
     return site
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cron(site: Site) -> Site:
-    """Like `site`. cron starts before the first test, because its jobs run once a minute."""
+    """Like `site`, with a job that cron runs once a minute."""
     for host in site.hosts:
         if host.run("test -x /usr/sbin/cron").returncode:
             demand("there is no cron here; `scripts/setup --all` installs it")
