@@ -7,6 +7,7 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.uses import Kind
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.schedules import ReportedSchedule
 from polity_cli.status.work import Level, Problem, RoleFacts
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
@@ -18,7 +19,9 @@ class Miss(NamedTuple):
     hint: str
 
 
-def miss_by_service(facts: RoleFacts, reports: Mapping[str, NodeReport], late_s: float) -> Miss | None:
+def miss_by_service(
+    facts: RoleFacts, schedule: ReportedSchedule, reports: Mapping[str, NodeReport], late_s: float
+) -> Miss | None:
     """Explain a slot that was due `late_s` ago by the state of the job's service, if that explains it."""
     service = _service_of(facts)
     if not service:
@@ -34,6 +37,9 @@ def miss_by_service(facts: RoleFacts, reports: Mapping[str, NodeReport], late_s:
     if own is None or own.work.origin != Origin.TIMER:
         hint = f"run the same `polity job add` on {node}, and then `polity job run {shell_word(facts.role)}`"
         return Miss(f"{where}, which does not have the job", hint)
+    if own not in schedule.nodes:
+        cause = f"{where}, which has the schedule '{own.work.line}' in {own.work.zone or 'its own time zone'}"
+        return Miss(cause, "use the same `polity job add` and time zone on all nodes")
     if own.is_drained:
         return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {make_up}")
     if own.why_unfit:

@@ -203,7 +203,7 @@ def _missed(
     text = f"{facts.role} has missed the slot {due} of '{schedule.line}'"
     if seat.tenure.slot:
         text += f"; the last was {seat.tenure.slot}"
-    miss = miss_by_service(facts, reports, now_s - time_of(due).timestamp())
+    miss = miss_by_service(facts, schedule, reports, now_s - time_of(due).timestamp())
     if miss is not None and seat.tenure.is_vacant:
         return Problem(Level.ERROR, ProblemKind.MISSED, facts.role, f"{text}; {miss.cause}", miss.hint)
     return Problem(Level.ERROR, ProblemKind.MISSED, facts.role, text, _missed_hint(facts))

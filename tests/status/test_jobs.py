@@ -23,6 +23,7 @@ def said(work):
         ([node(WITH, TIE), node(LONG_UP)], "web is up on db2, which does not have the job"),
         ([node(WITH._replace(failure="its timer is stopped"), LONG_UP)], "the job: its timer is stopped"),
         ([node(WITH, UP._replace(phase_s=60))], "web was not yet up on db1"),
+        ([node(WITH, TIE), node(WITH._replace(line="@yearly"), LONG_UP)], "has the schedule '@yearly'"),
         ([node(WITH, LONG_UP)], f"the last was {YESTERDAY}"),
     ],
 )

@@ -53,6 +53,9 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
         yield polity("forget", NODES[0], role, role=role)
     if role in JOBS_WITH_DB and problem["level"] == "error" and view.holder("db") not in nodes:
         yield from (polity("job remove", node, role, role=role) for node in nodes)
+    if problem["kind"] == "missed" and "`polity job add` and time zone on all nodes" in problem["hint"]:
+        words = role, "--at=@yearly", "--lease=10", "--with=db", "--", "/usr/local/bin/work", role
+        yield from (polity("job add", node, *words, role=role) for node in nodes)
     named = re.findall(r"\bon (db\d)", problem["hint"])
     for command in _REMEDY.findall(problem["hint"]):
         words = shlex.split(command)
