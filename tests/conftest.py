@@ -66,7 +66,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 # Each run draws the same examples, so that a failure can be repeated. To look for new ones, call
-# `scripts/test --hypothesis-profile=random`.
+# `scripts/test --all --hypothesis-profile=random`.
 _PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # on a busy machine
 settings.register_profile("seeded", _PATIENT, derandomize=True)
 settings.register_profile("random", _PATIENT, max_examples=5000)
@@ -88,6 +88,12 @@ def _signals_as_in_a_terminal() -> None:
     for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _without_earlier_garbage() -> None:
+    """Closes the files that earlier modules have left to the garbage collector, which rarely runs here."""
+    gc.collect()
 
 
 _WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}

@@ -19,6 +19,7 @@ from tests.support.clusters import ClusterFactory
 from tests.voter.old_leases import store_lease_that_is_over, stored_seconds
 
 
+@pytest.mark.slow
 def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: ClusterFactory) -> None:
     env = {"POLITY_TEND": "0.5"}
     left, right = (cluster(1, voters="agent", name_prefix=name, env=env).nodes[0] for name in ("l", "r"))
@@ -29,6 +30,7 @@ def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: Cl
     wait_for(lambda: all("two polities meet" in log.read_text() for log in logs), 30, "both agents to log it")
 
 
+@pytest.mark.slow
 def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     voter, read_log = nodes["n3"].voter_pid, nodes["n3"].voter_log.read_text
@@ -49,6 +51,7 @@ def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
     assert "Traceback" not in log
 
 
+@pytest.mark.slow
 def test_an_idle_agent_records_that_a_lease_is_over(cluster: ClusterFactory) -> None:
     node = cluster(1, voters="agent")["n1"]
     wait_for(lambda: "voting as n1" in node.voter_log.read_text(), 60, "the agent to vote")

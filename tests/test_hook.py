@@ -113,6 +113,7 @@ GARBAGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload", GARBAGE.values(), ids=GARBAGE)
 def test_an_invalid_message_is_logged_but_neither_answered_nor_recorded(
     founded: HookNode, payload: bytes
@@ -231,6 +232,7 @@ def test_settings_that_the_environment_lacks_come_from_the_configuration_file(
     assert Path(ledger_path(str(tmp_path / "elsewhere"), "lab", NODE)).exists()
 
 
+@pytest.mark.slow
 def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(founded: HookNode) -> None:
     rng = random.Random(20260)
     started = time.monotonic()

@@ -8,6 +8,7 @@ import pytest
 from tests.support.releases import ROOT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", ["tests.bench", "tests.prove"])
 def test_a_tool_starts(tool):
     done = subprocess.run([sys.executable, "-m", tool, "--help"], cwd=ROOT, capture_output=True, text=True)

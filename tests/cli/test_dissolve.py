@@ -109,6 +109,7 @@ def test_dissolving_a_polity_lists_its_roles_and_frees_its_voters(cluster: Clust
     assert ask(right["right3"], "elect", "other").code == OK
 
 
+@pytest.mark.slow
 def test_a_polity_without_a_quorum_can_be_dissolved(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes

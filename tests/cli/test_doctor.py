@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask
 from tests.cluster.commands import ledger_of
@@ -17,6 +19,7 @@ def test_an_invalid_configuration_is_the_only_finding(tmp_path: Path) -> None:
     assert (finding["check"], finding["level"]) == ("configuration", "FAIL")
 
 
+@pytest.mark.slow
 def test_a_missing_agent_is_a_finding_with_advice(tmp_path: Path) -> None:
     done = polity("doctor", "--json", POLITY_STATE_DIR=str(tmp_path))
     assert done.returncode == 7

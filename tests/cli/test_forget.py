@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cluster.commands import (
     NO,
     VACANT,
@@ -11,6 +13,7 @@ from tests.cluster.commands import (
 from tests.support.clusters import ClusterFactory
 
 
+@pytest.mark.slow
 def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_continue(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     n1, n2, _ = nodes.nodes

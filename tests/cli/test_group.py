@@ -36,6 +36,7 @@ def test_a_line_without_a_command_never_says_yes(words: tuple[str, ...]) -> None
     assert (done.returncode, done.stdout) == (2, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_pages_end_with_exit_codes_and_an_example(command: str) -> None:
     done = polity(command, "--help")

@@ -11,6 +11,7 @@ from polity_cli.fencing.state_file import GuardState
 from tests.support.guards import POLITY, Place, environment, json_of
 
 
+@pytest.mark.slow
 def test_a_refusal_can_have_another_exit_code(place: Place) -> None:
     place.run(9)
     assert place.run(7, "sh", "-c", "exit 3", options=("--conflict-exit-code", "77")).returncode == 77
@@ -19,6 +20,7 @@ def test_a_refusal_can_have_another_exit_code(place: Place) -> None:
     assert (answer["outcome"], answer["exit_code"]) == ("refused", 77)
 
 
+@pytest.mark.slow
 def test_term_and_role_come_from_the_environment_unless_given(place: Place) -> None:
     assert place.run(None, POLITY_TERM="7", POLITY_ROLE="backup").returncode == 0
     assert state_file.read(str(place.state)) == GuardState(7, "backup")
@@ -38,6 +40,7 @@ def test_options_after_the_command_belong_to_it(place: Place) -> None:
     assert bare.stdout == "--wait\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [
@@ -68,6 +71,7 @@ def test_a_usage_error_is_json_only_with_the_guards_own_json_option(place: Place
     assert json_of(place.run(0, options=("--json",)))["outcome"] == "error"
 
 
+@pytest.mark.slow
 def test_show_prints_the_state_and_changes_nothing(place: Place) -> None:
     empty = place.run(None, options=("--show",))
     assert (empty.returncode, empty.stdout) == (0, f"{place.state}: no term seen yet\n")
@@ -90,6 +94,7 @@ def test_show_prints_the_state_and_changes_nothing(place: Place) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_check_without_a_command_reports_its_result(place: Place) -> None:
     first = place.run(7, options=("--role", "backup"))
     assert first.stdout == "backup, term 7 is recorded; no term before\n"

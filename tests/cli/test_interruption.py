@@ -15,6 +15,7 @@ from tests.support.commands import environment, listener
 from tests.support.shapes import mismatches
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "number", "code"),
     [

@@ -19,6 +19,7 @@ from tests.support.shapes import mismatches
 from tests.support.terminals import read_to_end
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words", [("elect", "a"), ("recall", "a"), ("who", "a"), ("roles",), ("voters",), ("found",), ("watch",)]
 )
@@ -39,6 +40,7 @@ def test_an_error_is_one_line_with_an_indented_hint() -> None:
     assert hint.startswith("  ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "greeting", [b"SSH-2.0-OpenSSH_9.2\r\n", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\xc1", b""]
 )

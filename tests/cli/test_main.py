@@ -14,6 +14,7 @@ from tests.support.commands import answer_of, polity
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "page"),
     [
@@ -30,6 +31,7 @@ def test_usage_errors_name_the_help_page_of_the_command(words: str, page: str) -
     assert f"\n  see `{page} --help`\n" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -80,6 +82,7 @@ def test_invalid_input_is_refused_before_a_request_is_sent(words: tuple[str | by
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["rpc_addr = ", "colour = 'red'", "state_dir = 3"])
 def test_an_invalid_configuration_file_is_named(tmp_path: Path, text: str) -> None:
     path = tmp_path / "polity.toml"

@@ -35,6 +35,7 @@ def test_proc_must_show_the_processes_of_the_command(tmp_path: Path, namespaces:
     assert ("mount the /proc" in done.stderr) == (code == 8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "code"), [("", 7), (":/usr/bin", 7), ("/usr/bin", 127)])
 def test_an_empty_entry_in_the_path_is_the_current_directory(tmp_path: Path, path: str, code: int) -> None:
     """An empty place is the current directory."""

@@ -25,6 +25,7 @@ def test_a_report_replaces_a_file_but_keeps_its_mode_and_links(tmp_path: Path) -
     assert (tmp_path / "link").is_symlink()
 
 
+@pytest.mark.slow
 def test_a_report_is_appended_to_pipes_and_to_files_that_the_command_writes(tmp_path: Path) -> None:
     (tmp_path / "stdout").symlink_to("/proc/self/fd/1")  # like /dev/stdout, which a test must not replace
     done = shell(
@@ -44,6 +45,7 @@ def test_a_report_is_appended_to_pipes_and_to_files_that_the_command_writes(tmp_
     assert (tmp_path / "pipe").is_fifo()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "code"),
     [("--check 20 -- true", 2), ("--slot 'every night' -- true", 2), ("-- none-such", 127), ("-- /etc", 126)],

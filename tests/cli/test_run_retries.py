@@ -126,6 +126,7 @@ def test_a_slot_that_is_too_old_is_refused_and_stays_free(nodes: DevCluster) -> 
     assert run(nodes["n1"], *line, "--start-within", "1h", "--", "echo", "ran", code=0) == ("ran\n", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "error"),
     [

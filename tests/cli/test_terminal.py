@@ -19,6 +19,7 @@ def test_control_characters_are_escaped() -> None:
     assert printable("n1 \x1b[2J\r\n\x7f\u202e\udc80é") == "n1 \\x1b[2J\\r\\n\\x7f\\u202e\\udc80é"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", ["serf-config", "--help", "elect --help", "doctor --json"])
 def test_a_closed_pipe_causes_no_traceback(words: str) -> None:
     done = shell(f"$polity {words} | true; echo ${{PIPESTATUS[0]}}")
@@ -27,6 +28,7 @@ def test_a_closed_pipe_causes_no_traceback(words: str) -> None:
     assert done.stdout.strip() == ("7" if "doctor" in words else "0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", ["serf-config", "who a", "who a --json", "--version"])
 def test_closed_streams_cause_no_traceback(words: str) -> None:
     code = 7 if "who" in words else 0

@@ -13,6 +13,7 @@ from tests.support.clusters import ClusterFactory
 from tests.support.commands import polity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [

@@ -28,6 +28,7 @@ def enrolled(node: DevNode) -> dict[str, str]:
     return {row["node"]: row["voter"] for row in answer.data["voters"] if row["enrolled"]}
 
 
+@pytest.mark.slow
 def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
@@ -125,6 +126,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused(cluster: ClusterFactory)
     assert ok(ask(n2, "elect", "leader")).data["votes"]["population"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("add", "n4"), ("remove", "n4"), ("replace", "n3", "n4"), ("sync",)])
 def test_changes_need_an_agent(words: tuple[str, ...]) -> None:
     done = polity("voters", *words, "--json")

@@ -60,6 +60,7 @@ def findings(node: DevNode) -> dict[str, str]:
     return {row["check"]: row["level"] for row in ask(node, "doctor").data["findings"]}
 
 
+@pytest.mark.slow
 def test_the_last_of_three_voters_is_rescued_and_decides_alone(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
@@ -160,6 +161,7 @@ def answer(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     return shown
 
 
+@pytest.mark.slow
 def test_without_the_flag_nothing_is_done_and_the_error_says_what_may_be_lost(
     five: Five, rescue_command
 ) -> None:

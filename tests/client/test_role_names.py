@@ -45,6 +45,7 @@ def session(node):
         yield session
 
 
+@pytest.mark.slow
 def test_every_role_of_an_earlier_version_is_found_by_what_people_type(node, session, tmp_path):
     with closing(open_ledger(str(tmp_path / "n1" / "state"), "polity", "n1")) as ledger:
         for role in ("backup", *BOTH, *ONE_VACANT, *FROM_A_MAC, *PASTED):

@@ -80,6 +80,7 @@ def test_a_failed_serf_config_leaves_a_file_that_serf_can_read(tmp_path):
     assert json.loads((tmp_path / "polity.json").read_text()) == {}
 
 
+@pytest.mark.slow
 def test_a_corrected_name_gets_its_own_ledger_at_once(cluster):
     (node,) = cluster(1, voters="agent").nodes
     logged(node, "voting as n1")
@@ -142,6 +143,7 @@ def test_a_short_lease_outlasts_a_new_key_and_a_reload(cluster):
         assert (answer.code, answer.data["holder"], answer.data["term"]) == (OK, "n1", 1)
 
 
+@pytest.mark.slow
 def test_a_reload_returns_with_its_result_and_never_restarts_the_voter(cluster, tmp_path):
     file = tmp_path / "polity.toml"
     file.write_text("")
@@ -161,6 +163,7 @@ def test_a_reload_returns_with_its_result_and_never_restarts_the_voter(cluster, 
     assert (log.count("voting as"), log.count("listening for other agents")) == (1, 1)
 
 
+@pytest.mark.slow
 def test_hup_reads_the_configuration_again_unless_it_is_bad(cluster, tmp_path):
     file = tmp_path / "polity.toml"
     file.write_text("")

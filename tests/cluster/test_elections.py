@@ -208,6 +208,7 @@ def test_roles_are_independent_even_if_their_names_differ_only_in_blanks(nodes: 
     assert reported == holders | {"night": None}
 
 
+@pytest.mark.slow
 def test_each_namespace_has_its_own_polity(cluster: ClusterFactory) -> None:
     both = {"env": {}, "serf_config": {"tags": {"polity": "voter", "lab": "voter"}}}
     nodes = founded(cluster(3, voters="agent", **both))

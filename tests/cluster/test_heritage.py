@@ -70,6 +70,7 @@ def test_members_without_a_voter_do_not_count(cluster: ClusterFactory) -> None:
     assert ask(nodes["n2"], "recall", "leader").code == OK
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", ["voter", pytest.param("node", marks=pytest.mark.slow)])
 def test_one_silent_voter_causes_no_delay(cluster: ClusterFactory, silent: str) -> None:
     nodes = founded(cluster(5, voters="agent"))

@@ -67,6 +67,7 @@ def wake_ups(process):
     return sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches"))
 
 
+@pytest.mark.slow
 def test_a_short_block_gives_its_role_back_although_serf_has_just_died(lone_node):
     with connect(lone_node) as polity:
         with polity.hold("job"):
@@ -132,6 +133,7 @@ def test_the_holds_of_a_process_share_one_connection_for_news(nodes, role, monke
         assert len(set(links)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kill", ["kill_serf", "kill_voter"])
 def test_a_program_works_on_after_a_restart(lone_node, kill):
     with connect(lone_node) as polity:

@@ -1,9 +1,12 @@
 """A program that uses the library outlives its Serf agent."""
 
+import pytest
+
 from polity_cli import Polity
 from tests.cluster.commands import founded
 
 
+@pytest.mark.slow
 def test_the_first_call_after_a_restart_of_serf_succeeds(cluster):
     node = founded(cluster(1, voters="hook"), "--min-votes", "1")["n1"]
     with Polity.connect(node.rpc_addr, state_dir=str(node.state_dir), vote=False) as polity:

@@ -122,6 +122,7 @@ def wipe(node: DevNode) -> None:
         file.unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", KINDS)
 def test_a_damaged_ledger_is_reported_and_left_alone(cluster: ClusterFactory, voters: str) -> None:
     nodes = founded(cluster(3, voters=voters)) if voters == "hook" else founded(cluster(5, voters=voters))

@@ -23,6 +23,7 @@ def check_order(cluster, folder, arrivals):
     assert all(earlier.ended_s < later.began_s for earlier, later in pairwise(turns)), turns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", KINDS)
 def test_waiters_are_served_in_the_order_of_their_arrival(cluster, tmp_path, voters):
     arrivals = ("n1", "n3", "n2", "n1", "n3", "n3", "n2") if voters == "agent" else ("n1", "n3", "n2", "n1")

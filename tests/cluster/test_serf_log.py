@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from polity_cli.config import settings
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor.checks import run_checks
@@ -11,6 +13,7 @@ PATIENCE_S = 30
 LIFETIME_S = 1.0
 
 
+@pytest.mark.slow
 def test_commands_with_agents_leave_no_error(cluster, monkeypatch):
     # The error comes at the end of the query.
     monkeypatch.setattr("polity_cli.doctor.node._BUSY_TIMEOUT_S", LIFETIME_S)

@@ -164,6 +164,7 @@ def test_invalid_messages_are_ignored_and_rarely_logged(cluster: ClusterFactory)
     assert ask(nodes["n3"], "who", "leader").data["holder"] == "n1"
 
 
+@pytest.mark.slow
 def test_valid_messages_of_other_polities_and_epochs_change_nothing(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "leader").code == OK

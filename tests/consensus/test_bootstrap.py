@@ -492,6 +492,7 @@ OVERLAPS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan", OVERLAPS)
 def test_two_foundings_with_a_common_voter_never_both_succeed(plan: str) -> None:
     both = one = 0

@@ -147,6 +147,7 @@ def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
         assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_many_roles_are_carried_over_although_messages_are_lost(seed: int) -> None:
     cluster, record = founded(3, 6, seed=seed)

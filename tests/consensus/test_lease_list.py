@@ -1,5 +1,6 @@
 """Lists of running leases cover all leases, and fit into their messages."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ roles = st.one_of(some.roles, st.sampled_from(("web", ELECTORATE, PLACE)))
 lists = st.lists(st.builds(lambda it, role: it._replace(role=role), some.running_leases, roles), max_size=20)
 
 
+@pytest.mark.slow
 @given(lists)
 def test_a_list_that_fits_into_a_message_of_serf_covers_every_lease(leases):
     leases = [it._replace(term=0) if it.role == ELECTORATE else it for it in leases]

@@ -49,6 +49,7 @@ def test_an_accepted_record_is_completed_by_a_node_that_wants_no_change() -> Non
     assert (outcome.verdict, outcome.electorate.rolls) == (Verdict.CHANGED, (roll(1, 2, 3, 4),))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     cluster, record = founded(3, 6, seed=seed)

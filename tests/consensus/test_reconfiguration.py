@@ -215,6 +215,7 @@ def test_a_failing_agent_makes_a_change_unknown_only_after_a_proposal(
         alter(cluster, record, roll(1, 2, 3, 4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [GROW, SHRINK, MOVE])
 def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
     before: int, after: tuple[int, ...]

@@ -18,6 +18,7 @@ from tests.simulator.calls import alter, ask, holds
 from tests.simulator.cluster import founded, roll
 
 
+@pytest.mark.slow
 def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_record() -> None:
     cluster, record = founded(100)
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON

@@ -22,6 +22,7 @@ def ballots(register: Register) -> tuple[Ballot, ...]:
     return register.promised, register.accepted, register.confirmed_ballot
 
 
+@pytest.mark.slow
 @given(st.dictionaries(some.roles, some.registers(), max_size=5), st.integers(2, 10**12))
 def test_roles_keep_their_newest_holder_in_a_higher_term_and_at_a_higher_ballot(
     registers: dict[str, Register], jump: int
@@ -89,6 +90,7 @@ def test_the_newest_tenure_has_the_highest_ballot_and_is_decided_only_if_confirm
     assert rules.newest(register) == (tenure, known)
 
 
+@pytest.mark.slow
 @given(st.dictionaries(some.roles, some.registers(), max_size=3), st.sampled_from((0, 1_790_000_000_000)))
 def test_new_voters_accept_the_ballots_of_a_rescued_polity(registers: dict[str, Register], now: int) -> None:
     class Randomness(Seeded):

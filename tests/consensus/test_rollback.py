@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -103,6 +104,7 @@ def test_a_rolled_back_voter_is_refused_for_good_however_high_its_serial_grows()
     assert later.new_serials() == {}
 
 
+@pytest.mark.slow
 @given(
     remembered=st.integers(0, 3),
     steps=st.lists(st.tuples(st.integers(0, 3), st.integers(0, 2)), min_size=1, max_size=20),

@@ -26,6 +26,7 @@ from tests.support.terminals import read_to_end
 # Terms
 
 
+@pytest.mark.slow
 def test_only_lower_terms_are_refused(place: Place) -> None:
     codes = [place.run(term, "true").returncode for term in (3, 3, 5, 4, 3, 5, 6, 5)]
     assert codes == [0, 0, 0, 3, 3, 0, 0, 3]
@@ -74,6 +75,7 @@ def test_the_highest_possible_term_passes(place: Place) -> None:
 # Roles
 
 
+@pytest.mark.slow
 def test_a_state_file_keeps_its_role(place: Place) -> None:
     assert place.run(7).returncode == 0
     assert place.run(7, options=("--role", "backup")).returncode == 0
@@ -316,6 +318,7 @@ def test_a_role_has_one_name_however_it_was_typed(place: Place, monkeypatch: pyt
 # The command has its own exit code, signals and streams
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "code"),
     [("exit 0", 0), ("exit 1", 1), ("exit 3", 3), ("exit 255", 255), ("kill -9 $$", 137), ("kill $$", 143)],
@@ -350,6 +353,7 @@ def test_a_deleted_current_directory_is_reported(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_failed_start_has_the_exit_code_of_env(place: Place) -> None:
     plain = place.folder / "plain"
     plain.write_text("#!/bin/sh\n")
@@ -382,6 +386,7 @@ def test_a_lack_of_processes_exits_with_125(place: Place, monkeypatch: pytest.Mo
     assert signal.pthread_sigmask(signal.SIG_BLOCK, []) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1])
 def test_signals_are_forwarded_and_the_guard_waits(place: Place, number: signal.Signals) -> None:
     name = number.name.removeprefix("SIG")
@@ -478,6 +483,7 @@ def test_ctrl_c_in_a_terminal_reaches_the_command_once(place: Place) -> None:
     assert shown.count(b"got") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stream", [0, 1, 2])
 def test_the_lock_never_takes_the_place_of_a_closed_stream(place: Place, stream: int) -> None:
     words = place.words(7, "sh", "-c", f"[ -e /proc/$$/fd/{stream} ]; exit $((5 + $?))")

@@ -22,6 +22,7 @@ from tests.support.disks import fill, make_room, mounted
 from tests.support.guards import TIMEOUT_S, Place, environment, ignore, json_of
 
 
+@pytest.mark.slow
 def test_a_crash_between_record_and_start_leaves_the_term_recorded(place: Place) -> None:
     place.run(7)
     program = (
@@ -36,6 +37,7 @@ def test_a_crash_between_record_and_start_leaves_the_term_recorded(place: Place)
     assert place.run(9, "true", options=("--wait", "0")).returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["write", "fsync", "rename"])
 def test_a_crash_while_recording_leaves_the_old_term_or_the_new_one(place: Place, call: str) -> None:
     place.run(7)

@@ -79,7 +79,9 @@ def test_a_pulled_plug(site: Site, witness: Witness) -> None:
         site.pull_plug(holder)
 
 
-@pytest.mark.parametrize("keep_carrier", [False, True], ids=["cable", "switch"])
+@pytest.mark.parametrize(
+    "keep_carrier", [pytest.param(False, marks=pytest.mark.release), True], ids=["cable", "switch"]
+)
 def test_a_cut_that_heals(site: Site, witness: Witness, keep_carrier: bool) -> None:
     with fault(site, witness) as holder:
         site.cut(holder, keep_carrier=keep_carrier)
@@ -121,7 +123,7 @@ def test_the_commands_that_show_and_move_it(site: Site, witness: Witness) -> Non
     holder.do(ADD)
 
 
-@pytest.mark.parametrize("name", ["KILL", "STOP"])
+@pytest.mark.parametrize("name", [pytest.param("KILL", marks=pytest.mark.release), "STOP"])
 def test_a_supervisor_that_is_killed_or_frozen(site: Site, witness: Witness, name: str) -> None:
     with fault(site, witness) as holder:
         holder.do(f"systemctl kill --signal={name} {UNIT}")

@@ -194,7 +194,7 @@ def test_a_start_that_fails_half_way_is_undone(site, add):
     site["db1"].do("rm /run/broken")
 
 
-@pytest.mark.parametrize("fault", ["cut", "kill"])
+@pytest.mark.parametrize("fault", [pytest.param("cut", marks=pytest.mark.release), "kill"])
 def test_the_stop_command_is_never_killed(site, add, fault):
     name = f"slow-{fault}"
     stop = f"ExecStop={logs('stops')}\nExecStop=sleep 1.5\nExecStop={logs('down')}"
@@ -406,7 +406,9 @@ def test_a_start_of_a_member_cannot_cancel_a_removal(site):
     assert not db1.runs("leaving.service", "sleep infinity")
 
 
-@pytest.mark.parametrize("unmount", ["umount /var/data", "systemctl stop var-data.mount"])
+@pytest.mark.parametrize(
+    "unmount", ["umount /var/data", pytest.param("systemctl stop var-data.mount", marks=pytest.mark.release)]
+)
 def test_a_pinned_service_stops_with_its_mount_and_does_not_start_without_it(site, add, disks, unmount):
     db1 = site.hosts[0]
     for host in site.hosts[:2]:

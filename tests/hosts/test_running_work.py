@@ -142,6 +142,7 @@ def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
     db3.do("systemctl stop rival")
 
 
+@pytest.mark.release
 def test_supervisors_of_the_last_release_hold_and_stand_by_beside_a_pin(site):
     db1, db2, db3 = site.hosts
     source = exported(BEFORE_PINS, site.shared)

@@ -89,7 +89,7 @@ class TestAUnitThatWillNotEnd:
     @pytest.mark.parametrize(
         "fault",
         [
-            pytest.param(lambda site, host: site.pull_plug(host), id="plug"),
+            pytest.param(lambda site, host: site.pull_plug(host), id="plug", marks=pytest.mark.release),
             pytest.param(lambda site, host: site.cut(host), id="cable"),
             pytest.param(lambda _, host: host.do(signal_polity("KILL", "stubborn")), id="killed"),
             pytest.param(lambda _, host: host.do(signal_polity("STOP", "stubborn")), id="frozen"),

@@ -223,6 +223,7 @@ def test_a_call_that_hangs_delays_neither_other_routes_nor_stop():
     release.set()
 
 
+@pytest.mark.slow
 def test_clients_leave_no_descriptors_or_objects_behind(address):
     def usage_after(rounds):
         for _ in range(rounds):

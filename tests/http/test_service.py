@@ -98,6 +98,7 @@ def test_the_holder_of_many_roles_answers_after_a_restart_and_without_serf(clust
     assert status == 200, data
 
 
+@pytest.mark.slow
 def test_metrics_count_the_elections_of_commands(cluster):
     (node,) = cluster(1, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
     wait_for((node.state_dir / "polity@n1.counts").exists, 20, "the agent to count")

@@ -6,6 +6,8 @@ import subprocess
 import threading
 from pathlib import Path
 
+import pytest
+
 from polity_cli.devcluster import wait_for
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.output import TAIL_BYTES
@@ -24,6 +26,7 @@ def test_each_attempt_has_its_own_output_and_the_journal_has_all(tmp_path: Path)
     assert (tmp_path / "journal").read_bytes() == b"-\xff\0-two"
 
 
+@pytest.mark.slow
 def test_a_gigabyte_passes_while_journal_and_disk_hang() -> None:
     reader, journal = os.pipe()
     capture, disk, saved = Capture([journal]), threading.Event(), []

@@ -90,6 +90,7 @@ def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition
     return added[0]
 
 
+@pytest.mark.slow
 def test_a_job_of_the_last_release_keeps_its_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), is_private=True)
     script = f"""

@@ -67,6 +67,7 @@ def generated_line(chance: random.Random) -> str:
     return " ".join([field(0, 59, 0), hour, field(1, 31, 5), field(1, 12, 15), field(0, 7, 5)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 400), marks=pytest.mark.release)])
 def test_generated_lines(seeds: range) -> None:
     for seed in seeds:
@@ -81,6 +82,7 @@ def test_generated_lines(seeds: range) -> None:
         compare(schedule, max(start, ADDED))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["30 2 * * *", "*/30 * * * *", "0 3 1 * fri", "0 3 1-7 * */7", "@weekly"])
 @pytest.mark.parametrize("night", ["2027-03-27T23:45Z", "2060-10-30T23:45Z"])
 def test_clock_changes_and_both_day_fields(line: str, night: str) -> None:

@@ -45,6 +45,7 @@ def after(services, moves):
     return moved
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hundred", range(6))
 def test_no_placement_is_more_even_or_as_even_with_fewer_moves(hundred):
     lengths = Counter()

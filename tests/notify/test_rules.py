@@ -192,6 +192,7 @@ def test_another_voter_delivers_for_the_leader_which_shows_its_failure():
     assert {name for name, it in world.up.items() if it.error} == world.mute
 
 
+@pytest.mark.slow
 def test_a_receiver_that_was_down_hears_once_what_it_has_missed():
     for seed in range(20):
         world = World(seed, size=5)
@@ -229,6 +230,7 @@ def power_cut(world, pause_s=0):
         world.run(pause_s)
 
 
+@pytest.mark.slow
 def test_a_power_cut_is_told_once_although_only_jobs_run():
     for seed, size, pause_s in product(range(5), (1, 3, 5), (0, 2, 20)):
         world = World(seed, size)
@@ -265,6 +267,7 @@ def test_one_voter_reads_the_status_and_the_others_ask_only_that_voter():
     assert (world.looks, world.questions) == (1, 16)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [20, pytest.param(1000, marks=pytest.mark.release)])
 def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(seeds):
     for seed in range(seeds):

@@ -14,7 +14,7 @@ from tests.model.parallel import CI, space_of
 from tests.model.search import explore
 from tests.model.ways import BOTH, DIRECT, SERF
 from tests.planted_bugs import ways
-from tests.planted_bugs.checks import Directed, ModelCheck, Runs
+from tests.planted_bugs.checks import Directed, MirrorModel, ModelCheck, Runs
 from tests.planted_bugs.registry import all_bugs
 
 BUGS = all_bugs().values()
@@ -25,13 +25,19 @@ All tests run the first check of each bug too, and `scripts/prove` the others.
 """
 
 
+def _marks(bug, check):
+    if isinstance(check, MirrorModel) and len(check.faults) > 1:
+        return pytest.mark.release
+    return [] if isinstance(check, Directed) or bug.name in QUICK else pytest.mark.slow
+
+
 def _checks(*, harmless: bool) -> list[object]:
     return [
         pytest.param(
             bug,
             check,
             id=f"{bug.name}-{check.name}-{i}".replace(" ", "-"),
-            marks=[] if isinstance(check, Directed) or bug.name in QUICK else pytest.mark.slow,
+            marks=_marks(bug, check),
         )
         for bug in BUGS
         if bug.is_harmless == harmless

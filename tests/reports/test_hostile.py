@@ -58,6 +58,7 @@ WORK = maps(
 REPORT = maps(NodeReport, work=st.lists(WORK | st.none(), max_size=3))
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(["db1", "db2", "db3"]), REPORT, min_size=1))
 def test_any_reports_are_judged_and_shown_as_text(answers):
     found = {node: NodeReport.of(decode(encode(answer))) for node, answer in answers.items()}
@@ -68,6 +69,7 @@ def test_any_reports_are_judged_and_shown_as_text(answers):
     assert not set(text) & set("\x1b\n\0")
 
 
+@pytest.mark.slow
 @given(WORK, st.fixed_dictionaries({}, optional=dict.fromkeys(("roles", "role", "fresh_s"), _VALUE)))
 def test_a_board_survives_any_run_and_any_question(told, question):
     board = Board()

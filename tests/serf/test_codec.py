@@ -27,6 +27,7 @@ def test_random_bytes_cause_only_protocol_errors(data):
     decode(iter([data]))
 
 
+@pytest.mark.slow
 @given(st.lists(values.filter(lambda v: isinstance(v, dict)), max_size=4), st.lists(st.integers(0, 10_000)))
 def test_encoded_values_are_decoded_from_any_pieces(sent, places):
     data = encode(*sent)
@@ -47,6 +48,7 @@ def test_values_before_invalid_bytes_are_decoded(sent, tail, places):
     assert decode(cut(data, places))[0][: len(sent)] == sent
 
 
+@pytest.mark.slow
 @given(values)
 def test_parse_header_accepts_any_value(value):
     header = parse_header(value)

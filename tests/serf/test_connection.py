@@ -521,6 +521,7 @@ headers = st.fixed_dictionaries({"Seq": st.integers(1, 4), "Error": st.sampled_f
 chatter = st.lists(headers | headers | values, max_size=12)
 
 
+@pytest.mark.slow
 @given(chatter, st.binary(max_size=10), st.lists(st.integers(0, 10_000), max_size=4))
 def test_any_answer_ends_in_a_result_or_a_serf_error(values, tail, places):
     with line() as (client, theirs):

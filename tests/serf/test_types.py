@@ -142,6 +142,7 @@ PARSERS: list[Callable[[object], object]] = [
 ]
 
 
+@pytest.mark.slow
 @given(values)
 def test_parsers_raise_only_protocol_errors(value):
     for parse in PARSERS:

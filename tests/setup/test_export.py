@@ -149,6 +149,7 @@ def run(text, recorder, shell="/bin/sh"):
     return done, calls
 
 
+@pytest.mark.slow
 @settings(max_examples=settings().max_examples // 4)
 @given(lines=st.tuples(service_lines(1), service_lines(2), job_lines(1), job_lines(2)))
 def test_an_export_changes_nothing_here_and_gives_a_fresh_node_the_same_units(
@@ -177,6 +178,7 @@ def test_the_generated_lines_have_each_option():
     assert [name for name in names - not_stored if name.startswith("--") and name not in generators] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", SHELLS)
 @settings(max_examples=settings().max_examples // 4)
 @given(words=st.lists(TEXT | TEXT.map("--x={}".format), min_size=8, max_size=12), role=TEXT, note=TEXT)

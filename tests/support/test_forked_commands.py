@@ -33,6 +33,7 @@ def server() -> Iterator[ForkServer]:
     made.close()
 
 
+@pytest.mark.slow
 def test_a_forked_command_has_the_output_and_exit_code_of_a_new_process(server: ForkServer) -> None:
     env = {**os.environ, "POLITY_CONFIG": os.devnull, "COLUMNS": "100"}
     assert can_fork(env)

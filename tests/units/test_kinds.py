@@ -100,6 +100,7 @@ MOUNT = "mount -t tmpfs disk $0"
 SANDBOX = """exec unshare -m sh -ec '{}; cd $0; exec "$@"' $0"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "user", "after", "is_hidden"),
     [

@@ -189,5 +189,6 @@ def test_only_the_last_node_with_the_fence_frees_the_disk(fence_of_a, news, writ
     reports = {"a": NodeReport(work=(WorkReport("db", fence=fence_of_a),))} if fence_of_a else {}
     monkeypatch.setattr(disk_fence, "session_for", lambda line: nullcontext(session))
     monkeypatch.setattr(disk_fence, "read_reports", lambda *_, **__: reports)
+    monkeypatch.setattr(disk_fence, "storage_of", SharedDisks)
     assert news in disk_fence.leave(None, DB, had_fence=True)
     assert site.writers == list(writers)

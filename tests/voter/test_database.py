@@ -326,6 +326,7 @@ def test_no_transaction_of_four_processes_is_lost(path):
     ledger.close()
 
 
+@pytest.mark.slow
 def test_promises_of_four_processes_only_increase(path):
     """Compares replies that did not overlap in time, by a clock that all processes share."""
     found_polity(path)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from polity_cli.voter.departures import Departures
 from tests.voter.hooks import HookNode, Result
 
 
+@pytest.mark.slow
 def test_the_hook_reports_which_voters_left_and_were_not_seen_since(node: HookNode) -> None:
     def notify(event: str, *names: str, tags: str = "a=b,polity=voter") -> None:
         lines = "".join(f"{name}\t10.0.0.2\t\t{tags}\n" for name in names)

@@ -280,6 +280,7 @@ def test_random_bytes_do_not_reach_the_ledger(data):
         handler.answer(Untouchable(), data)
 
 
+@pytest.mark.slow
 @given(some.replies)
 def test_replies_do_not_reach_the_ledger(reply):
     with pytest.raises(codec.Garbled):

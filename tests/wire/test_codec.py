@@ -144,6 +144,7 @@ def test_random_bytes_are_garbled(data: bytes) -> None:
     assert only_garbled(data)
 
 
+@pytest.mark.slow
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.text() | st.binary(),

@@ -37,6 +37,7 @@ def test_a_decoded_record_is_the_encoded_one(record: Electorate) -> None:
     assert all(type(e) is Enrolled for e in back.voters)
 
 
+@pytest.mark.slow
 @given(some.records(), some.records())
 def test_two_records_have_one_digest_only_if_they_are_equal(one: Electorate, two: Electorate) -> None:
     digests = [electorate_codec.digest(electorate_codec.encode_record(record)) for record in (one, two)]

@@ -25,6 +25,7 @@ def test_a_delta_restores_any_data(base: bytes, data: bytes) -> None:
     assert apply(base, delta_of(base, data)) == data
 
 
+@pytest.mark.slow
 @given(some.records(), some.records())
 def test_a_delta_restores_any_record_from_any_other(base: Electorate, record: Electorate) -> None:
     old, new = electorate_codec.encode_record(base), electorate_codec.encode_record(record)

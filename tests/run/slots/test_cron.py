@@ -61,6 +61,7 @@ def test_in_a_repeated_hour_a_daily_line_has_one_slot_and_a_frequent_line_has_al
     assert slot_of("*/10 * * * *", second) == "2026-10-25T01:30Z"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zone", "noon"),
     [

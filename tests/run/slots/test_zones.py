@@ -48,6 +48,7 @@ def cron(line, zone, around):
             yield now
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "year", [2027, pytest.param(2011, marks=pytest.mark.release, id="Samoa skips a day")]
 )

@@ -13,8 +13,12 @@ CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("60",))
 
 
+def _seeds(count, in_ci):
+    return [*range(in_ci), *(pytest.param(seed, marks=pytest.mark.release) for seed in range(in_ci, count))]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(9))
+@pytest.mark.parametrize("seed", _seeds(9, in_ci=3))
 def test_random_faults_break_no_promise(seed):
     assert play(draw(seed)).starts
 
@@ -49,7 +53,7 @@ def test_random_adoptions_replacements_and_pins_break_no_promise():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", _seeds(20, in_ci=6))
 def test_all_that_people_and_faults_do_to_the_members_breaks_no_promise(seed):
     play(draw_members(seed))
 

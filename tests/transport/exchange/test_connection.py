@@ -13,6 +13,7 @@ from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import connection, silence
 from polity_cli.transport.exchange.path import read_tcp_info
+from tests.support.needs import demand
 from tests.transport.agents import TAG, FakeSerf, agents, answers
 
 SO_ATTACH_FILTER, BPF_RET = 26, 6
@@ -31,7 +32,11 @@ def own_sockets(stack):
 
 def drop_all_packets_to(sock):
     keep_nothing = ctypes.create_string_buffer(struct.pack("HBBI", BPF_RET, 0, 0, 0))
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(keep_nothing)))
+    program = struct.pack("HP", 1, ctypes.addressof(keep_nothing))
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+    except PermissionError:
+        demand("this kernel lets only root filter a TCP socket")
 
 
 def time_outs_and_doublings(sock):

@@ -230,6 +230,7 @@ def test_the_soft_limit_is_raised_and_shared(monkeypatch, before, soft, room):
     assert current[-1] == (soft, before[1])
 
 
+@pytest.mark.slow
 def test_an_agent_with_few_descriptors_still_opens_its_ledger_and_links(cluster, sockets):
     n1, n2 = cluster(2, voters="agent").nodes
     assert ask(n1, "found", "--expect", "2", "--min-votes", "2").code == OK

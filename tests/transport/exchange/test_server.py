@@ -286,6 +286,7 @@ def test_an_announcement_becomes_a_user_event(fast, tmp_path):
     assert serf.events == [("n1", "polity", NEWS)]
 
 
+@pytest.mark.slow
 def test_an_announcement_survives_the_exit_of_the_process_that_made_it(fast, tmp_path):
     serf = FakeSerf("n1", "n2", "n3", "n4")
     count, heard = 100, []
