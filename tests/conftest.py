@@ -93,7 +93,7 @@ def _signals_as_in_a_terminal() -> None:
 @pytest.fixture(scope="module", autouse=True)
 def _without_earlier_garbage() -> None:
     """Closes the files that earlier modules have left to the garbage collector, which rarely runs here."""
-    gc.collect()
+    gc.collect(generation=1)
 
 
 _WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}
