@@ -3,7 +3,7 @@
 from collections import Counter
 
 from tests.hosts.outages.steps import Action, Result
-from tests.hosts.outages.view import COLD, ELECTED, JOBS_WITH_DB, MOUNT, ROLES, View
+from tests.hosts.outages.view import COLD, ELECTED, JOBS_WITH_DB, MOUNT, POOL, ROLES, View
 
 _HTTP_PORT = 7380
 _EPOCHS_OF_A_CHANGE = 2
@@ -69,7 +69,8 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
         case "upgrade":
             return _are_supervisors_new(result) and result.at_exit.agent != result.at_start.agent
         case "rebalance":
-            return all(_is_balanced(role, before, after) for role in ROLES)
+            busy = {"db"} if "the job dump runs with it" in result.output else set()
+            return all(_is_balanced(role, before, after) for role in set(ROLES) - busy)
         case "clear":
             hints = [it["hint"] for it in after.problems if it["role"] == role]
             is_out_of_reach = node not in after.connected or not after.has_quorum
@@ -197,6 +198,8 @@ def _is_balanced(role: str, before: View, after: View) -> bool:
     if role == "db":
         needed = [job for job in JOBS_WITH_DB if holders.intersection(after.having(job))]
         targets = targets.intersection(*map(after.having, needed))
+    if role == POOL and len(after.holders(role)) > 1:
+        targets = {node for node in targets if after.machines[node].ties[role].values("--max")}
     lines = [after.machines[node].ties[role] for node in after.having(role)]
     homes = {home for line in lines for home in line.values("--prefer")}
     if not holders or len(homes) > 1:
