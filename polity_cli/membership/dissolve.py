@@ -94,7 +94,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
         raise Unfit(
             f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
             hint="the other polity would not know of that command. Stop it if it runs, and try again in "
-            f"{leased_s} s",
+            f"{leased_s} s. A pinned service counts too: see the rescue's steps in docs/electorate.md",
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
     kept = ArchivedFiles(base, f"{base}.roles.json")

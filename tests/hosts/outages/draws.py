@@ -85,6 +85,11 @@ def service_add(view: View, node: str, role: str, line: Line, *options: str) -> 
     return polity("service add", node, *words, role=role)
 
 
+def supervisor_of(role: str) -> str:
+    """The name of its unit, for a shell."""
+    return f"$(cd /etc/systemd/system; grep -l role={role} polity-service@*.service)"
+
+
 def first_line(rng: random.Random, role: str) -> Line:
     line = Line(rng.choice(UNITS[role])).having("--lease", 10)
     if role == POOL:
@@ -449,8 +454,7 @@ class Draw:
         node, role, _ = self._tie()
         if self._chance(0.3):
             return shell("kill agent", node, _KILL_AND_AWAIT.format(unit="polity"))
-        unit = f"$(cd /etc/systemd/system; grep -l role={role} polity-service@*.service)"
-        return shell("kill supervisor", node, _KILL_AND_AWAIT.format(unit=unit), role=role)
+        return shell("kill supervisor", node, _KILL_AND_AWAIT.format(unit=supervisor_of(role)), role=role)
 
     def _break_or_repair(self) -> Action:
         for node in self._view.on:

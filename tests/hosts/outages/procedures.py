@@ -3,7 +3,7 @@
 import random
 from collections.abc import Callable, Iterator
 
-from tests.hosts.outages.draws import draw_manner, draw_step, service_add
+from tests.hosts.outages.draws import draw_manner, draw_step, service_add, supervisor_of
 from tests.hosts.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
 from tests.hosts.outages.view import NODES, OTHER_NAME, SERF_PORT, UNITS, Line, View, serf_address
 
@@ -65,9 +65,13 @@ class Procedures:
         for node in lost:
             yield Action("destroy", node)
         yield polity("voters rescue --show", survivor)
+        for node in others:
+            yield from self._stop_pinned(node)
         yield shell("await leases", survivor, "sleep 25")
         yield polity("voters rescue", survivor, "--i-know-that-decisions-may-be-lost")
         for node in others:
+            if self._see().marked("pinned"):  # the survivor has renewed its leases until now
+                yield shell("await leases", node, "sleep 25")
             yield polity("dissolve --yes", node, _TIMEOUT)
             yield polity("voters sync", survivor, _TIMEOUT)
         yield from self._recall_from(lost, survivor)
@@ -78,6 +82,11 @@ class Procedures:
         yield polity("voters sync", survivor, _TIMEOUT)
         yield polity("voters rule", survivor, "--min-votes=2", _TIMEOUT)
         yield shell("move record", survivor, "mv /var/lib/polity/*.rescue-*.json /var/")
+
+    def _stop_pinned(self, node: str) -> Iterator[Action]:
+        for role in self._see().marked("pinned"):
+            if node in self._see().holders(role):
+                yield shell("kill supervisor", node, f"systemctl restart {supervisor_of(role)}", role=role)
 
     def _recall_from(self, lost: list[str], survivor: str) -> Iterator[Action]:
         for row in self._see().rows:
