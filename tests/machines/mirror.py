@@ -52,6 +52,9 @@ class Mirror(PostgreSQL):
         finally:
             self.holder.do(f"fsfreeze --unfreeze {_DATA}")
 
+    def finish(self) -> str:
+        return super().finish().replace("never on both machines", "no reset, equal copies")
+
     def check_disk(self) -> None:
         for machine in self.site.machines:
             run("e2fsck", "-fn", machine.own_disk)
@@ -200,9 +203,12 @@ def standby_loses_disk(trial: Mirror) -> None:
 def death_during_resync(trial: Mirror) -> None:
     trial.lose_link()
     trial.holder.do(f"dd if=/dev/urandom of={_DATA}/ballast bs=1M count=20 conv=fsync")
-    trial.standby.do("drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=250k")
+    for machine in trial.site.machines:  # they swap their rates when they connect
+        machine.do("drbdsetup disk-options 0 --c-max-rate=250k")
     trial.holder.mend_cable(_LINK)
     trial.expect_problem("is catching up")
+    trial.wait(lambda: trial.mirror()["percent"] > 5, "some progress")
+    trial.standby.do("grep SyncTarget /proc/drbd")
     trial.holder.pull_plug()
     trial.expect_block()
     assert "no complete copy" in trial.standby.do("! polity service accept-loss db --yes")
@@ -232,6 +238,18 @@ def accepted_loss(trial: Mirror) -> None:
     trial.standby.do(f"{accept} --yes")
     trial.expect_take_over()
     trial.holder.mend_cable(_LINK)
+
+
+def wrong_settings(trial: Mirror) -> None:
+    machine = trial.standby
+    assert "refuses writes" in machine.do("polity service test-fence")
+    machine.do("drbdsetup disk-options 0 --fencing=dont-care")
+    trial.expect_status("runs r0 without `disk { fencing resource-and-stonith; }`")
+    add = f"{recipe_pages.commands(trial.page, 'Set it up')[-1]} --lease {trial.lease_s} --timeout 60"
+    assert "neither fencing nor a quorum" in machine.do(add.replace("--fence disk", "--fence manual"))
+    trial.expect_status("neither fencing nor a quorum")
+    assert "drbdadm adjust r0" in machine.do(f"! {add}")
+    machine.do(f"drbdadm adjust r0; {add}; sync")
 
 
 def new_server(trial: Mirror) -> None:
@@ -273,5 +291,6 @@ EVENTS = {
         rolling_reboot,
         accepted_loss,
         new_server,
+        wrong_settings,
     )
 }
