@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from math import inf
 from time import monotonic
 
 from polity_cli.errors import Unfit
@@ -26,6 +27,8 @@ BLOCKED_S = 5.0
 """A stop that takes longer is reported, unless systemd is still at it."""
 _BUSY_POLL_S = 0.2
 """The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
+_BETWEEN_STEPS_S = 2.0
+"""For so long after a unit has gone down, the stop is under way even if systemd shows no next step yet."""
 _STUCK_S = 2 * LONGEST_RETRY_S
 """Within this time without any change, each remedy has had its turn, also KILL."""
 
@@ -50,8 +53,9 @@ class Removal:
         self._members = members
         self._on_first_states = on_first_states
         self._role = members.definition.role
-        self.is_stopping = True
-        """Whether a stop is under way, so that waiting may help."""
+        self._is_busy = True
+        self._most_down = 0
+        self._advanced_s = -inf
         self._changed_s = monotonic()
         self._within_time: set[str] = set()
         """The units that were seen before any time-out, so that a later one belongs to this stop."""
@@ -60,6 +64,11 @@ class Removal:
         self._wakeup = Wakeup()
         self._steps = StopSteps(members.definition, self._wakeup.wake, is_sick=is_sick)
         self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether a stop is under way, so that waiting may help."""
+        return self._is_busy or monotonic() < self._advanced_s + _BETWEEN_STEPS_S
 
     @property
     def is_stuck(self) -> bool:
@@ -123,7 +132,7 @@ class Removal:
                 left = self._sweep(self._look())
             except (Unfit, OSError) as error:
                 left = f"{UNCHECKED} the units: {error}"
-                self.is_stopping = False
+                self._is_busy = False
             if not left:
                 return True
             if left != self.left:
@@ -149,7 +158,11 @@ class Removal:
         if self._steps.is_killed:
             self._steps.killed.update(members.kill())
         left = self._remove_units(states)
-        self.is_stopping = self._is_under_way(states)
+        down = sum(map(is_down, states.values()))
+        if down > self._most_down:
+            self._most_down = down
+            self._advanced_s = monotonic()
+        self._is_busy = self._is_under_way(states)
         if left:
             return left[0]
         members.address_keeper.remove()

@@ -1,0 +1,28 @@
+"""When a stop counts as under way. One that does not is soon reported as blocked, and loses its order."""
+
+from unittest.mock import Mock
+
+from polity_cli.units.definition import Definition
+from polity_cli.units.members import removal
+
+
+def test_a_long_stop_is_under_way_between_two_members(monkeypatch):
+    clock = Mock(return_value=0.0)
+    monkeypatch.setattr(removal, "monotonic", clock)
+    monkeypatch.setattr(removal, "run_in_thread", Mock())
+    monkeypatch.setattr(removal.Removal, "_remove_units", lambda *_: ["srv.mount is active"])
+    members = Mock(definition=Definition("db", ("srv.mount", "db.service")))
+    members.kind().is_stopping.return_value = False
+    stop = removal.Removal(members)
+    states = {
+        "srv.mount": {"ActiveState": "active", "Result": "success"},
+        "db.service": {"ActiveState": "inactive", "Result": "success"},
+    }
+
+    clock.return_value = 20.0
+    stop._sweep(states)
+    assert stop.is_stopping
+
+    clock.return_value = 25.0
+    stop._sweep(states)
+    assert not stop.is_stopping
