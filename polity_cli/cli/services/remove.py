@@ -86,8 +86,8 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
 
 
 def _after_letting_go(definition: Definition) -> Iterator[str]:
-    state = "keeps running, and has" if len(definition.members) == 1 else "keep running, and have"
-    yield f"{definition.text} {state} no role any more."
+    verbs = "keeps running, and has" if len(definition.members) == 1 else "keep running, and have"
+    yield f"{definition.text} {verbs} no role any more."
     states = inspection.find(definition.units)
     disabled = [unit for unit, state in states.items() if state["UnitFileState"] != "enabled"]
     if lost := [*definition.addresses, *disabled]:
@@ -95,8 +95,8 @@ def _after_letting_go(definition: Definition) -> Iterator[str]:
 
 
 def _after_stop(definition: Definition) -> Iterator[str]:
-    state = "is stopped, and has" if len(definition.members) == 1 else "are stopped, and have"
-    yield f"{definition.text} {state} no role on this node any more."
+    verbs = "is stopped, and has" if len(definition.members) == 1 else "are stopped, and have"
+    yield f"{definition.text} {verbs} no role on this node any more."
     for unit, state in inspection.find(definition.units).items():
         if state["UnitFileState"] == "enabled":
             yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
