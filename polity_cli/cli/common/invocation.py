@@ -216,7 +216,10 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
             yield invocation
     except PolityError as error:
         raise click.exceptions.Exit(invocation.report(failure(command, error))) from None
-    except Interrupted:
+    except (Interrupted, RuntimeError) as error:
+        # A signal within `Condition.wait` leaves the lock unacquired, and its release then fails.
+        if isinstance(error, RuntimeError) and not isinstance(error.__context__, Interrupted):
+            raise
         answer = failure(command, PolityError(interruption.message()))
         code = report(answer, as_json=options.as_json, code=128 + interruption.signal)
         raise click.exceptions.Exit(code) from None
