@@ -14,7 +14,7 @@ from polity_cli.client.session import TENURES, Session
 from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.maintenance.arrival import Arrival
 from polity_cli.maintenance.objections import MUST_STAY_UP
 from polity_cli.maintenance.patience import Obstacle, soon
@@ -146,7 +146,8 @@ class MovedServices:
         candidates = set(waiting_nodes(queue.places if queue else (), session.members()))
         candidates |= {entry.holder for entry in log if entry.holder}
         self.arrivals[seat] = Arrival(seat, log[-1].term, candidates - drained_in(tenures).keys())
-        if len(log) < 2 or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
+        was_paused = any(entry.holder == PAUSED for entry in log)
+        if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
             self._settled.add(seat)
 
 
