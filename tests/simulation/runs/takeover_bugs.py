@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
     import pytest
 
+    from polity_cli.voter.database import LedgerDb
+
     Patch = pytest.MonkeyPatch
 
 
@@ -251,8 +253,15 @@ def _(patch: Patch) -> None:
 
 @_breaks(Bug.ENDS_RECALLED, "R2", DIRECTED["a_new_holder_does_not_wait"])
 def _(patch: Patch) -> None:
-    for name in ("_IS_RELEASED", "_IS_OUTDATED"):
-        patch.setattr(leases, name, getattr(leases, name).replace("confirmed_released AND", ""))
+    shipped = leases.age
+
+    def age(db: LedgerDb) -> None:
+        """Ends a lease after any later term, and not only after a release."""
+        has_later_term = "term < (SELECT confirmed_term FROM register WHERE role = lease.role)"
+        db.execute(f"UPDATE lease SET lasts_s = 0 WHERE {has_later_term}")
+        shipped(db)
+
+    patch.setattr(leases, "age", age)
 
 
 @_breaks(
