@@ -21,7 +21,7 @@ from polity_cli.run.takeover import Lapses
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.mirrors import has_mirror, has_only_copy
+from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
 
 # How far a drain has come, as its messages say after the node's name.
@@ -50,7 +50,6 @@ class Objections:
         """For how long the node still counts as a standby of each service."""
         self._was_counted_on = False
         """Whether this drain has waited for a service that needed a standby."""
-        self._may_have_mirror = True
 
     def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must not be marked as drained now."""
@@ -94,7 +93,7 @@ class Objections:
         Else two drains could wait for each other, or this one could leave the service without any run.
         """
         alive = {member.name for member in session.members() if member.status == MemberStatus.ALIVE}
-        if not self._may_have_mirror or self._node not in alive:
+        if self._node not in alive:
             return None
         drained = drained_in(tenures).keys() - {self._node}
         for role, use in uses_in(tenures).items():
@@ -147,7 +146,6 @@ class Objections:
     def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         reports = read_reports(session, fresh_s=None)
         own_report = reports.pop(self._node, NodeReport())
-        self._may_have_mirror = any(map(has_mirror, own_report.work))
         return self._needed_for_mirror(own_report, NOT_DRAINED) or self._service_not_up_elsewhere(
             own_report, reports, tenures
         )

@@ -84,7 +84,6 @@ def crossed_drains_succeed(delay_s: float) -> bool:
     return all(it.has_succeeded for it in simulation.operators[:2])
 
 
-@pytest.mark.release
 def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     assert all(map(crossed_drains_succeed, (0.0, 0.5, 1.5)))
     shipped = DrainAdmission._step_back_if_needed
