@@ -5,7 +5,8 @@ either half may try to start at any time. Each write of the mark may arrive late
 
 It assumes that a disk fails only while the other copy is current, or once the mark names it. In that case
 its half is primary, or neither is: DRBD thaws a stale primary that meets a diskless secondary. It also
-assumes that a rescue takes longer than DRBD's time-out, and that `was_proven` follows DRBD without delay.
+assumes that a rescue takes longer than DRBD's time-out, that `was_proven` follows DRBD without delay, and
+that no half shows a dead link for longer than that time-out.
 """
 
 import sys
@@ -153,7 +154,7 @@ def _drbd_steps(world):
 
 def _faults(world):
     pair = world.pair
-    for fault in (drbd.cut, drbd.leave):
+    for fault in (drbd.cut, drbd.leave, drbd.lose_last_packet):
         yield fault.__name__, world._replace(pair=fault(pair))
     dead = world.with_own(is_working=False, keeper=None, handler=None)
     yield "crashes", dead._replace(pair=drbd.crash(pair))

@@ -6,6 +6,7 @@ returns the next pair, or None if DRBD would not do that.
 
 from typing import NamedTuple
 
+from polity_cli.units.storage.mirror import rules
 from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 from tests.judges.operation import Violation
 
@@ -24,7 +25,8 @@ class Side(NamedTuple):
 
     def showing(self, **fields):
         half = self.half._replace(**fields)
-        return self._replace(half=half._replace(was_proven=half.is_proven))
+        was_proven = half.is_proven and not rules.needs_time_out(half)
+        return self._replace(half=half._replace(was_proven=was_proven))
 
 
 class Pair(NamedTuple):
@@ -47,7 +49,8 @@ def _with(pair, own, other=None):
 def _told(side, peer):
     is_ahead = side.half.is_up_to_date and peer.disk is DISKLESS and (side.half.is_primary or peer.is_primary)
     side = side.showing(peer_disk=peer.disk, is_peer_primary=peer.is_primary)
-    return side._replace(is_ahead=side.is_ahead or is_ahead)
+    lasting = side.half._replace(was_proven=side.half.is_proven)  # a link that works outlasts any time-out
+    return side._replace(half=lasting, is_ahead=side.is_ahead or is_ahead)
 
 
 def _metadata(side):
@@ -201,6 +204,14 @@ def finish_resync(pair):
         return None
     own = own.showing(disk=UP_TO_DATE)._replace(has_all=other.has_all)
     return _with(pair, own, other._replace(is_ahead=False))
+
+
+def lose_last_packet(pair):
+    """Finish a resync only on its target, because the link fails at that moment."""
+    if not finish_resync(pair):
+        return None
+    own = pair.own.showing(disk=UP_TO_DATE)._replace(has_all=pair.other.has_all)
+    return Pair(own, pair.other, is_linked=False)
 
 
 # Commands

@@ -1,7 +1,7 @@
 """Runs the shipped supervisors and handlers on a simulated mirror: `python -m tests.mirror.simulation SEED`.
 
 R1  no stale copy confirms a write, and the only current copy is never overwritten
-R2  a half that the mark does not name resumes frozen writes only when their writer is dead
+R2  a half that the mark does not name resumes frozen writes only when their writer is dead, and NFS is closed
 R3  once all faults are over, the mirror is whole, and the mark says so
 
 These take the place of G1 in `ties.py`, whose other claims hold too.
@@ -18,7 +18,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.units.setup.mirrors import find_loss
 from polity_cli.units.storage import registry
-from polity_cli.units.storage.mirror import drbd, handler, resources
+from polity_cli.units.storage.mirror import drbd, handler, nfs, resources
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import MirrorLink
 from polity_cli.units.storage.mirror.storage import MirrorStorage
@@ -30,9 +30,10 @@ from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.runs.ties import HOLDER, Act, Care, Script, Ties
 from tests.simulator.electorates import ROLE
+from tests.simulator.systemd import Mount
 
 _NODES = ("n0", "n1")
-_RESOURCE = Resource("r0", 0, {"disk": "/dev/sdb"}, is_simple=True)
+_RESOURCE = Resource("r0", 0, {"disk": "/dev/sdb", "ping-int": "3"}, is_simple=True)
 _TICK_S = 0.25
 _TIME_OUT_S = {True: 1.0, False: 6.0}
 """Until a primary, or else a secondary, notices that the link is gone."""
@@ -41,6 +42,8 @@ _RESYNC_S = 3.0
 
 class Fault(Enum):
     LINK = "the link of DRBD fails for so many seconds"
+    LEAVE = "it disconnects in order"
+    LAST_PACKET = "the link fails for so many seconds at the end of the next resync"
     DISK = "its disk fails until its next boot"
     NEW_DISK = "it gets an empty disk, while it is off"
     BUSY = "each demotion fails for so many seconds"
@@ -54,12 +57,16 @@ class Mirrored(Ties):
         self.pair = Pair()
         self.writes = []
         self._net = self.environment.net
-        self._notes = {}
         self._disk_ids = {"n0": "A" * 16, "n1": "B" * 16}
+        self._notes = {
+            node: handler.Note("r0", 0, self._disk_ids[node], ROLE, was_proven=True) for node in _NODES
+        }
         self._handlers = []
         self._has_handlers = True
         self._paused = set()
+        self._without_nfs = set()
         self._cut_until_s = 0.0
+        self._cut_after_resync_s = 0.0
         self._busy_until_s = 0.0
         self._linked_s = 0.0
         self._connected_s = 0.0
@@ -75,6 +82,10 @@ class Mirrored(Ties):
         patch.setattr(drbd, "has_primary", lambda: self._half(current().node).is_primary)
         patch.setattr(drbd, "disk_id", lambda _: self._disk_ids[current().node])
         patch.setattr(drbd, "run", self._run_tool)
+        is_in_use = Mount._is_in_use
+        patch.setattr(Mount, "_is_in_use", lambda mount: is_in_use(mount) or self._is_frozen(mount))
+        patch.setattr(nfs, "_UNITS", frozenset(self.script.units))
+        patch.setattr(nfs, "close_sockets", lambda: self._without_nfs.add(current().node))
         patch.setattr(handler.Note, "save", lambda note: self._notes.update({current().node: note}))
         patch.setattr(handler.Note, "load", self._load_note)
 
@@ -84,6 +95,7 @@ class Mirrored(Ties):
         return self._notes[current().node]
 
     def on_start(self, machine):
+        self._without_nfs.discard(machine.node)
         self.starts.append((machine.node, self._net.now_s))
 
     @property
@@ -97,6 +109,11 @@ class Mirrored(Ties):
 
     def _half(self, node):
         return self._seen_by(node).own.half
+
+    def _is_frozen(self, mount):
+        return any(
+            self._half(node).is_frozen for node in _NODES if mount in self._machines[node].systemd.mounts
+        )
 
     def _do(self, node, step):
         """Take a step of `pair.py`, and return whether it was possible."""
@@ -130,6 +147,9 @@ class Mirrored(Ties):
         is_overdue = now_s >= self._linked_s + _TIME_OUT_S[self._half(node).is_primary]
         if is_overdue and self._do(node, kernel.time_out) and self._half(node).is_frozen:
             self._call_handler(node)
+        if self._cut_after_resync_s and self._do(node, kernel.lose_last_packet):
+            self._cut_until_s = now_s + self._cut_after_resync_s
+            self._cut_after_resync_s = 0.0
         if now_s >= self._connected_s + _RESYNC_S:
             self._do(node, kernel.finish_resync)
         service = self._machines[node].services[-1]
@@ -161,11 +181,7 @@ class Mirrored(Ties):
             process = self._call_handler(node)
             while not process.is_over:
                 current().sleep(0.05)
-        if (
-            verb == "resume-io"
-            and self._machines[node].services[-1].main_pid
-            and not self.marked.endswith(node)
-        ):
+        if verb == "resume-io" and self._can_confirm(node) and not self.marked.endswith(node):
             self.accuse(f"R2: {node} confirms frozen writes")
         steps = {
             "new-resource": lambda pair: pair,
@@ -181,6 +197,11 @@ class Mirrored(Ties):
         if is_busy or not self._do(node, steps[verb]):
             raise Unfit(f"DRBD refuses {verb}")
         return ""
+
+    def _can_confirm(self, node):
+        machine = self._machines[node]
+        serves_nfs = node not in self._without_nfs and machine.systemd.mounts[0].is_mounted
+        return machine.services[-1].main_pid or serves_nfs
 
     # Faults
 
@@ -202,6 +223,10 @@ class Mirrored(Ties):
                 self._paused.discard(node)
             case Fault.LINK:
                 self._cut_until_s = self._net.now_s + float(incident.to[0])
+            case Fault.LEAVE:
+                self._do(node, kernel.leave)
+            case Fault.LAST_PACKET:
+                self._cut_after_resync_s = float(incident.to[0])
             case Fault.DISK if self.pair.is_linked and self._half(node).is_in_sync:
                 self._do(node, kernel.fail_disk)
             case Fault.NEW_DISK:
@@ -254,6 +279,7 @@ def draw(seed):
             [Incident(at_s, node, Kind.CRASH, (str(lasts_s),))],
             [Incident(at_s, node, Kind.PAUSE, (str(lasts_s),))],
             [Incident(at_s, half, Fault.DISK), Incident(end_s, half, Kind.CRASH, ("2",))],
+            [Incident(at_s, half, Fault.LEAVE), link._replace(kind=Fault.LAST_PACKET)],
             [Incident(at_s, "n2", Kind.TRANSFER, (half,))],
             [Incident(at_s, HOLDER, rng.choice((Kind.KILL_RUNNER, Act.FAIL, Care.RELOAD)), ("5",))],
         )

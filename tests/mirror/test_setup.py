@@ -9,11 +9,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.units.definition import Definition
-from polity_cli.units.setup.mirrors import check_name
+from polity_cli.units.setup import disk_fence
+from polity_cli.units.setup.mirrors import check_name, check_new_half
 from polity_cli.units.storage import devices
-from polity_cli.units.storage.mirror import drbd
+from polity_cli.units.storage.mirror import drbd, handler, marks
 from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.report import WorkReport
@@ -87,10 +89,29 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
     assert [flaw.text for flaw in mirror().flaws()] == [str(refusal.value)]
 
 
-def test_an_nfs_server_gets_a_warning(texts):
-    definition = Definition("files", ("srv.mount", "nfs-server.service"), fence="disk")
-    (warning,) = MirrorStorage(definition, ["/dev/drbd0"]).admit("db1")
-    assert "must use the role's address" in warning
+@pytest.mark.parametrize(("settings", "time_out_s"), [("", 20.5), ("ping-int 3; ping-timeout 50;", 11)])
+def test_the_time_out_follows_the_settings(texts, settings, time_out_s):
+    texts["dump"] = texts["dump"].replace("common {", f"common {{ net {{ {settings} }}")
+    assert mirror().resource().time_out_s == time_out_s
+
+
+def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkeypatch):
+    tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
+    monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
+    check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+    texts["status"] = STATUS.replace("SyncSource", "StandAlone")
+    check_new_half(SimpleNamespace(node="db2"), mirror().resource())
+    with pytest.raises(Unfit, match="could overwrite the copy on db1"):
+        check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+
+
+def test_a_proof_ends_with_the_tie(texts, monkeypatch, tmp_path):
+    texts["dump"] = texts["dump"].replace("fence-peer ", "# ")
+    monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(disk_fence, "storage_of", lambda _: mirror())
+    handler.Note("r0", 0, "A", "db", was_proven=True).save()
+    disk_fence.leave(None, Definition("db", ("srv.mount",), fence="disk"), had_fence=True)
+    assert handler.Note.load("r0") == handler.Note("r0", 0, "A", "db", was_proven=False)
 
 
 def test_a_primary_without_its_peer_is_not_adopted(texts):

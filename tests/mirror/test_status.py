@@ -65,6 +65,17 @@ def test_a_mirror_with_one_current_copy_is_a_warning(half, words, ratio):
     assert has_only_copy("db1", holder)
 
 
+def test_a_copy_is_catching_up_until_it_could_take_over():
+    holder = report("up", WHOLE._replace(is_primary=True), Current.BOTH)
+    synced = WHOLE._replace(is_peer_primary=True)
+    (problem,) = judged(
+        service(held("db1")), db1=holder, db2=report("standby", synced, Current.BOTH)
+    ).problems
+    assert "is catching up on db2: 99% done" in problem.text
+    proven = report("standby", synced._replace(was_proven=True), Current.BOTH)
+    assert not judged(service(held("db1")), db1=holder, db2=proven).problems
+
+
 def test_frozen_writes_are_an_error():
     assert (
         judged(service(held("db1")), db1=report("up", ALONE, Current.BOTH, is_stalled=True)).level == "error"

@@ -1,13 +1,14 @@
 """A bug for each trap of a mirrored disk."""
 
 from polity_cli.units.members.removal import Removal
-from polity_cli.units.storage.mirror import marks, rules
+from polity_cli.units.storage.mirror import marks, nfs, rules
 from polity_cli.units.storage.mirror.rules import Current
 from tests.mirror import model, pair
 from tests.mirror.simulation import Fault
 from tests.planted_bugs.checks import MirrorModel, MirrorRuns
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.ties import Act, Care
 
 _CUT = Incident(4.0, "all", Fault.LINK, ("12",))
 _ISOLATED = (_CUT, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(16.0, "all", Kind.CLEAR))
@@ -67,6 +68,25 @@ def a_failed_handshake_proves_a_copy(patch):
     patch.setattr(rules.Half, "is_proven", rules.Half.is_up_to_date)
 
 
+@bug(
+    MirrorModel(("leave", "lose_last_packet")),
+    MirrorRuns(
+        (
+            Incident(3.0, "n0", Care.PIN),
+            Incident(8.0, "n0", Kind.PART, ("n0",)),
+            Incident(8.0, "all", Fault.LAST_PACKET, ("30",)),
+            Incident(9.0, "n1", Fault.LEAVE),
+            Incident(20.0, "n0", Kind.CRASH, ("25",)),
+            Incident(28.0, "n0", Act.UNBLOCK),
+            Incident(44.0, "all", Kind.CLEAR),
+        ),
+        "R1",
+    ),
+)
+def the_end_of_a_resync_proves_a_copy(patch):
+    patch.setattr(rules, "needs_time_out", lambda half: False)
+
+
 @bug(MirrorModel(("cut", "loses its disk")))
 def a_diskless_half_thaws_its_stale_peer(patch):
     patch.setattr(rules, "must_disconnect", lambda half: False)
@@ -91,6 +111,11 @@ def any_secondary_discards_its_data(patch):
 def frozen_writes_resume_before_the_kill(patch):
     patch.setattr(Removal, "silence", lambda _: None)
     patch.setattr(Removal, "kill", lambda _: None)
+
+
+@bug(MirrorRuns(_ISOLATED, "R2"))
+def frozen_writes_resume_beside_an_open_nfs_server(patch):
+    patch.setattr(nfs, "is_member", lambda definition: False)
 
 
 @bug(

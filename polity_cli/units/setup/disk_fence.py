@@ -50,6 +50,7 @@ def leave(line: Line, definition: Definition, *, had_fence: bool) -> str:
     disk = f"The disk of {definition.role}"
     try:
         storage = storage_of(definition)
+        storage.forget()
         if not storage.is_fenced():
             return ""
     except (PolityError, OSError) as error:

@@ -1,4 +1,4 @@
-"""What the commands do for a mirrored disk: compare its name among the nodes, and accept a loss."""
+"""What the commands do for a mirrored disk: admit a half, and accept a loss."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -37,6 +37,21 @@ def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkRep
                     f"{other_role} has the mirror {work.mirror} on {node}, and {role} has {resource} here",
                     hint="give both halves the same role and resource, and each mirror names of its own",
                 )
+
+
+def check_new_half(session: Session, resource: Resource) -> None:
+    """Raise Unfit if the mark would have this half discard its data unseen. Raises PolityError.
+
+    The mark outlasts the ties, so this half may have been in use since it was written.
+    """
+    mark = marks.read(session, resource.name)
+    if mark.node not in ("", session.node) and not drbd.observe(resource.minor).sees_peer_disk:
+        raise Unfit(
+            f"the voters know {mark.node} to have the only current copy of {resource.name}, so polity could "
+            f"overwrite the copy on {session.node}",
+            hint="connect both halves with their disks first; /proc/drbd shows their state. To use this copy "
+            "alone, give --fence manual",
+        )
 
 
 class Loss(NamedTuple):

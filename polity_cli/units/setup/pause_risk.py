@@ -18,6 +18,6 @@ def advice_on_pauses(definition: Definition) -> Iterator[Advice]:
         yield Advice(
             "a pause of this virtual machine also stops its watchdog. After a pause longer than the lease, "
             f"two nodes write to {', '.join(on_disks)}, which can destroy the file system",
-            "use --fence disk, or --fence manual if the disk has no SCSI reservations. Until then, drain the "
-            "node before a snapshot, a suspend or a migration",
+            "use --fence disk, or --fence manual if the disk has neither SCSI reservations nor DRBD. Until "
+            "then, drain the node before a snapshot, a suspend or a migration",
         )

@@ -43,6 +43,8 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
         return []
     if os.geteuid() == 0 and (resource := mirrors.resource_of(definition)):
         mirrors.check_name(role, resource.name, ties)
+        if tie.definition().fence != Fence.DISK:
+            mirrors.check_new_half(session, resource)
     warnings = list(check_members(_report_of(role, definition), ties, known))
     # A node that has left may only be rebooting.
     silent = {node.name for node in session.members()} - {session.node, *reports}

@@ -66,6 +66,9 @@ class Storage(ABC):
     def is_fenced(self) -> bool:
         """Return whether the fence has left something in force. A tie with any fence may ask this."""
 
+    def forget(self) -> None:  # noqa: B027 - it is optional
+        """Drop what only a running supervisor keeps true, once this node no longer has the fence."""
+
     @abstractmethod
     def unfence(self, session: Session) -> None:
         """Undo what `is_fenced` has found, once no node has this fence. The mounts may be in use."""
@@ -90,7 +93,7 @@ class Storage(ABC):
         A program that has inherited running members calls this without `take`.
         """
 
-    def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:  # noqa: B027 - it is optional
+    def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:  # noqa: B027
         """Do what the members need in order to stop. This is repeated until they are gone.
 
         For `silence`, see `Removal.silence`.

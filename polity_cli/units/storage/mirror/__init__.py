@@ -2,5 +2,5 @@
 
 `rules.py` decides, from what `drbd.py` sees and from the voters' mark (`marks.py`). `storage.py` and
 `keeper.py` follow the rules in the supervisor, and `handler.py` when DRBD asks. `resources.py` checks the
-configuration, and `findings.py` words the state for people.
+configuration, `findings.py` words the state for people, and `nfs.py` silences the kernel's NFS server.
 """

@@ -29,11 +29,16 @@ def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object
     return {
         "mirror": view.resource,
         "mirror_state": str(MirrorState.FROZEN if is_stalled else _state_of(view.half)),
-        "mirror_percent": view.half.synced_percent,
+        "mirror_percent": 99 if _awaits_proof(view.half) else view.half.synced_percent,
         "mirror_obstacle": "" if view.may_promote else obstacle(view).text,
         "only_copy_on": view.only_copy_on,
         "only_copy_at": view.since_at,
     }
+
+
+def _awaits_proof(half: Half) -> bool:
+    """Return whether the resync is over, but this half could not yet take over from a dead holder."""
+    return half.is_in_sync and rules.needs_time_out(half)
 
 
 def _state_of(half: Half) -> MirrorState:
@@ -42,8 +47,8 @@ def _state_of(half: Half) -> MirrorState:
         MirrorState.DISKLESS: half.disk is DiskState.DISKLESS,
         MirrorState.DISCONNECTED: not half.is_connected,
         MirrorState.PEER_DISKLESS: half.peer_disk is DiskState.DISKLESS,
-        MirrorState.IN_SYNC: half.is_in_sync,
-        MirrorState.SENDING: half.is_up_to_date,
+        MirrorState.IN_SYNC: half.is_in_sync and not _awaits_proof(half),
+        MirrorState.SENDING: half.is_up_to_date and not half.is_peer_up_to_date,
         MirrorState.RECEIVING: half.is_peer_up_to_date,
     }
     return next((state for state, applies in cases.items() if applies), MirrorState.INCOMPLETE)
@@ -67,7 +72,7 @@ def _cause(view: MirrorView) -> str:
     if not half.is_usable:
         return f"its copy of {name} is incomplete"
     if not half.is_proven:
-        return f"its copy of {name} may be stale, and DRBD has not yet compared it with the other"
+        return f"its copy of {name} may be stale, and the other half has not confirmed it"
     if view.may_promote:
         return f"{name} is no longer primary"
     return f"the voters have not said which copy of {name} is current"

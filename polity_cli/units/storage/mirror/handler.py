@@ -59,6 +59,12 @@ def was_proven(resource: str) -> bool:
         return False
 
 
+def forget_proof(resource: str) -> None:
+    """Raises OSError."""
+    if was_proven(resource):
+        Note.load(resource)._replace(was_proven=False).save()
+
+
 def answer(client: Client, note: Note) -> str:
     """Win the mark and return "", or return why not. While writes are frozen, this waits for a quorum."""
     failures = 0

@@ -25,6 +25,10 @@ _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
 """A connection that lasts from one check to the next was accepted by both halves."""
+_LONGEST_GAP_S = 2.0
+"""A gap between two observations counts for no more, because the machine may have been paused."""
+_LATE_TIMERS_S = 2.0
+"""The kernel rounds DRBD's timers up."""
 
 
 class Keeper:
@@ -37,7 +41,8 @@ class Keeper:
         self._read_s = -inf
         self._repaired_s = -inf
         self._frozen_since_s = inf
-        self._proven_since_s = inf
+        self._observed_s = -inf
+        self._proven_for_s = 0.0
 
     @property
     def frozen_s(self) -> float:
@@ -61,9 +66,15 @@ class Keeper:
 
     def _with_proof(self, half: Half) -> Half:
         half = half._replace(was_proven=self._note.was_proven and half.is_up_to_date)
-        self._proven_since_s = min(self._proven_since_s, boottime_s()) if half.is_proven else inf
-        has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
-        return half._replace(was_proven=half.was_proven or has_lasted)
+        now_s = boottime_s()
+        if half.is_proven and self.view.half.is_proven:
+            self._proven_for_s += min(now_s - self._observed_s, _LONGEST_GAP_S)
+        else:
+            self._proven_for_s = 0.0
+        self._observed_s = now_s
+        time_out_s = self.resource.time_out_s + _LATE_TIMERS_S + _LONGEST_GAP_S
+        needed_s = time_out_s if rules.needs_time_out(half) else _HANDSHAKE_S
+        return half._replace(was_proven=half.was_proven or self._proven_for_s >= needed_s)
 
     def _identify_disk(self) -> None:
         """Leave the handler its note. A disk that is just failing keeps its number, and stops no work."""

@@ -55,7 +55,10 @@ class Half(NamedTuple):
     synced_percent: int = 0
     """The progress of a resync."""
     was_proven: bool = False
-    """Whether the supervisor has seen `is_proven` last, and the disk has been up to date ever since."""
+    """Whether the supervisor has seen `is_proven` last, and the disk has been up to date ever since.
+
+    `needs_time_out` says for how long it must last.
+    """
 
     @property
     def is_connected(self) -> bool:
@@ -88,6 +91,15 @@ class Half(NamedTuple):
         """Whether "up to date" can be believed. Any handshake gives a disk that state, even a failed one."""
         knows_peer_disk = self.peer_disk not in (DiskState.UNKNOWN, DiskState.DISKLESS)
         return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
+
+
+def needs_time_out(half: Half) -> bool:
+    """Return whether a proof counts only once the link has outlasted DRBD's time-out.
+
+    The last packet of a resync can be lost. The primary then takes this copy for incomplete, and freezes
+    nothing when it loses the link. Without a quorum, it cannot say so in the mark either.
+    """
+    return half.is_peer_primary and not half.was_proven
 
 
 def may_work_alone(current: Current, half: Half) -> bool:
@@ -138,7 +150,7 @@ def must_discard(current: Current, half: Half) -> bool:
 
 def may_preempt(current: Current, half: Half) -> bool:
     """Return whether the node with the work lock may cut the link to a peer that stays primary."""
-    return half.is_peer_primary and may_work_alone(current, half)
+    return half.is_peer_primary and half.was_proven and may_work_alone(current, half)
 
 
 def must_disconnect(half: Half) -> bool:

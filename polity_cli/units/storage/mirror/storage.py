@@ -15,7 +15,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.interface import Access, Condition, Storage
-from polity_cli.units.storage.mirror import drbd, findings, resources, rules
+from polity_cli.units.storage.mirror import drbd, findings, handler, nfs, resources, rules
 from polity_cli.units.storage.mirror.keeper import Keeper
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
@@ -31,7 +31,6 @@ _STALLED_S = 5.0
 """Frozen writes are reported after this time. The handler usually needs a fraction of it."""
 _LEAVE_S = 10.0
 """How long a shutdown waits for the peer."""
-_NFS_SERVERS = frozenset({"nfs-server.service", "nfs-kernel-server.service"})
 
 
 class MirrorStorage(Storage):
@@ -66,11 +65,6 @@ class MirrorStorage(Storage):
                 f"{resource.name} is primary on {node}, and polity cannot tell whether that copy is current",
                 hint="connect both halves with their disks first; /proc/drbd shows their state",
             )
-        if _NFS_SERVERS.intersection(self._definition.units):
-            return [
-                "NFS clients must use the role's address: through a node's own address, a deposed holder can "
-                "confirm writes that the mirror then discards"
-            ]
         return []
 
     def flaws(self) -> Iterator[Flaw]:
@@ -104,6 +98,11 @@ class MirrorStorage(Storage):
 
     def is_fenced(self) -> bool:
         return any(resources.find(device).asks_polity for device in self._mirrored)
+
+    def forget(self) -> None:
+        """Drop the proof, since nothing will notice if this copy falls behind."""
+        for device in self._mirrored:
+            handler.forget_proof(resources.find(device).name)
 
     def unfence(self, session: Session) -> None:
         raise Unfit("DRBD still asks polity, until you replace the lines `fencing` and `fence-peer`")
@@ -155,6 +154,8 @@ class MirrorStorage(Storage):
             return
         # Nothing can end or unmount until the frozen writes complete, and DRBD reports them as done.
         silence()
+        if nfs.is_member(self._definition):
+            nfs.close_sockets()
         logger.warning("%s: completes the frozen writes, whose writers are killed", keeper.resource.name)
         keeper.command("resume-io")
 

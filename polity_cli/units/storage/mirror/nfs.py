@@ -1,0 +1,35 @@
+"""Keeps the kernel's NFS server from confirming writes that the mirror will discard.
+
+It has no process to kill, and also answers on the node's own addresses.
+"""
+
+from polity_cli.errors import Unfit
+from polity_cli.system import systemd
+from polity_cli.units.definition import Definition
+from polity_cli.units.storage.devices import program
+
+_UNITS = frozenset({"nfs-server.service", "nfs-kernel-server.service"})
+_PORT = 2049
+_STATES = ("listening", "syn-recv", "established", "close-wait")
+"""In all other states of TCP, a socket takes no further reply."""
+
+
+def is_member(definition: Definition) -> bool:
+    return not _UNITS.isdisjoint(definition.units)
+
+
+def close_sockets() -> None:
+    """Close the server's connections and listeners. Its next start opens new ones. Raises Unfit."""
+    _list_sockets("--kill")
+    if _list_sockets():
+        raise Unfit(
+            "the NFS server still has sockets, through which it could confirm the frozen writes",
+            hint="reboot this node if that lasts: its kernel may lack CONFIG_INET_DIAG_DESTROY",
+        )
+
+
+def _list_sockets(*options: str) -> str:
+    words = [*options, "--tcp", "--numeric", "--no-header"]
+    for state in _STATES:
+        words += ["state", state]
+    return systemd.run(program("ss", "iproute2"), *words, f"sport = :{_PORT}").strip()
