@@ -30,7 +30,7 @@ def serf_failure() -> SerfUnreachable | None:
     if error := last_error(systemd.journal(SERF_UNIT)):
         hint = next((hint for words, hint in _HINTS.items() if words in error), _DEFAULT_HINT)
         return SerfUnreachable(f'Serf does not start, and says: "{error}"', hint=hint)
-    if unit.state == "dead":
+    if unit.state == systemd.SubState.DEAD:
         return SerfUnreachable(
             "Serf is not started",
             hint="run `systemctl start serf`; on a new node, `polity init` or `polity join ADDRESS`",

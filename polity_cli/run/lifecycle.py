@@ -88,7 +88,7 @@ _SHORTAGES = (OSError, MemoryError)
 class Run:
     """One run of a job. `load_settings` renews the settings of `client` for each attempt (`reload.py`).
 
-    `held` is the role once it is won. `has_started` says whether the run has reached step 5, and `given_back`
+    `held` is the role once it is won. `has_started` says whether the work has begun, and `given_back`
     whether it has given the role back. A `reporter` of the caller's outlasts the run.
     """
 
@@ -150,7 +150,7 @@ class Run:
         return self.work_under(held)
 
     def work_under(self, held: HeldRole) -> Ended:
-        """Take steps 5 and 6. An earlier program of this process may have taken the others."""
+        """Run the work, and give the role back. An earlier program of this process may have won it."""
         self.held = held
         self.lock = held.lock
         self.has_started = True
@@ -161,7 +161,7 @@ class Run:
         return ended
 
     def acquire(self) -> HeldRole:
-        """Take steps 1 to 4, and retry where the job allows it. Raises PolityError."""
+        """Win and confirm the role, and retry where the job allows it. Raises PolityError."""
         try:
             while not self._stop.is_set():
                 try:
@@ -185,7 +185,7 @@ class Run:
             self._waiter.close()
 
     def release(self, held: HeldRole, ended: Ended) -> None:
-        """Take step 6, or keep the role if the job asks for that."""
+        """Give the role back, or keep it if the job asks for that."""
         if ended.has_cut_children:
             self._reporter.describe(children_ended_in=self.job.slot)
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
@@ -232,7 +232,7 @@ class Run:
     # One attempt
 
     def _attempt(self) -> HeldRole | None:
-        """Take steps 1 to 4 once. Returns None if no seat is due, or the role was lost on the way."""
+        """Try once to win and confirm the role. Returns None if no seat is due, or the role was lost."""
         if self._settings is not None:
             self._settings.reload(has_worked=bool(self.node))
         settings = self._client.settings

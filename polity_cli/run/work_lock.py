@@ -85,7 +85,7 @@ class WorkLock:
         return None
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> bool:
-        """Take step 2 of `disk_pins.py`, and return whether the lock is pinned here. Raises PolityError.
+        """Win the lock for a disk pin, and return whether it is pinned here. Raises PolityError.
 
         No work may be on this node. Nothing is released, so `take` still waits for all earlier work.
         """

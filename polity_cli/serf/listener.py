@@ -74,7 +74,8 @@ def _may_be_serf(uid: int, addr: str) -> bool:
     unit = systemd.find_unit("serf.service")
     if unit is not None and _is_user(uid, unit.user):
         return True
-    is_unit_down = unit is not None and unit.state in ("auto-restart", "failed")
+    down_states = (systemd.SubState.AUTO_RESTART, systemd.SubState.FAILED)
+    is_unit_down = unit is not None and unit.state in down_states
     return addr not in _last_users and not is_unit_down
 
 

@@ -16,7 +16,7 @@ from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.serf.config import read_serf_config
 from polity_cli.setup.export import AddLine
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
 from polity_cli.units.tie import Line, Tie
 
@@ -103,7 +103,7 @@ def _idle_supervisors() -> Iterator[str]:
     ties = [tie for tie in Tie.all() if Line.of(tie.command()).program]
     states = systemd.show([tie.supervisor for tie in ties], ["ActiveState", "UnitFileState"])
     for tie, state in zip(ties, states, strict=True):
-        if systemd.is_down(state) or state["UnitFileState"] != "enabled":
+        if systemd.is_down(state) or state["UnitFileState"] != UnitFileState.ENABLED:
             role = tie.definition().role
             yield f"the supervisor of {role} is stopped or disabled here, but its line starts it"
 

@@ -42,6 +42,41 @@ class LoadState(StrEnum):
     MASKED = "masked"
 
 
+class SubState(StrEnum):
+    """The values of this property that polity tells apart. systemd has more."""
+
+    DEAD = "dead"
+    EXITED = "exited"
+    FAILED = "failed"
+    AUTO_RESTART = "auto-restart"
+
+
+class UnitFileState(StrEnum):
+    """The values of this property that polity tells apart. systemd has more."""
+
+    ENABLED = "enabled"
+
+
+class ServiceType(StrEnum):
+    """The values of `Type` that polity tells apart. systemd has more."""
+
+    SIMPLE = "simple"
+    EXEC = "exec"
+    FORKING = "forking"
+    ONESHOT = "oneshot"
+    DBUS = "dbus"
+    NOTIFY = "notify"
+    NOTIFY_RELOAD = "notify-reload"
+
+
+class UnitResult(StrEnum):
+    """The values of `Result` that polity tells apart. systemd has more."""
+
+    SUCCESS = "success"
+    TIMEOUT = "timeout"
+    EXEC_CONDITION = "exec-condition"
+
+
 class ExecLine(NamedTuple):
     """A line of ExecStart= or the like, without its quotes. `has_succeeded` is about the unit's last run."""
 
@@ -86,7 +121,7 @@ def find_unit(name: str) -> Unit | None:
             return Unit(
                 state=found["SubState"],
                 pid=int(found["MainPID"]),
-                is_enabled=found["UnitFileState"] == "enabled",
+                is_enabled=found["UnitFileState"] == UnitFileState.ENABLED,
                 is_masked=found["LoadState"] == LoadState.MASKED,
                 command=found["ExecStart"],
                 user=found["User"],

@@ -13,6 +13,7 @@ from polity_cli.cli.services import add as service_add
 from polity_cli.cli.services.options import dry_run_option
 from polity_cli.consensus.shell import shell_word
 from polity_cli.jobs.definition import options_in
+from polity_cli.system.systemd import UnitFileState
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.setup import disk_fence, uninstall
@@ -89,7 +90,7 @@ def _after_letting_go(definition: Definition) -> Iterator[str]:
     verbs = "keeps running, and has" if len(definition.members) == 1 else "keep running, and have"
     yield f"{definition.text} {verbs} no role any more."
     states = inspection.find(definition.units)
-    disabled = [unit for unit, state in states.items() if state["UnitFileState"] != "enabled"]
+    disabled = [unit for unit, state in states.items() if state["UnitFileState"] != UnitFileState.ENABLED]
     if lost := [*definition.addresses, *disabled]:
         yield f"After the next boot, polity will not bring back {', '.join(lost)}."
 
@@ -98,7 +99,7 @@ def _after_stop(definition: Definition) -> Iterator[str]:
     verbs = "is stopped, and has" if len(definition.members) == 1 else "are stopped, and have"
     yield f"{definition.text} {verbs} no role on this node any more."
     for unit, state in inspection.find(definition.units).items():
-        if state["UnitFileState"] == "enabled":
+        if state["UnitFileState"] == UnitFileState.ENABLED:
             yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
             yield f"To prevent that: `systemctl disable {shell_word(unit)}`."
     for unit in definition.mounts:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
-from polity_cli.system.systemd import LoadState, State
+from polity_cli.system.systemd import LoadState, ServiceType, State, UnitFileState
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
@@ -125,7 +125,7 @@ def _flaws_of_supervisor(tie: Tie, definition: Definition) -> Iterator[Flaw]:
     text = f"after a boot, the node would not stand by for {definition.text}"
     if not tie.command():
         yield Flaw(Effect.DOUBTFUL, f"{tie.supervisor_file} is lost: {text}", "repeat `polity service add`")
-    elif systemd.show([tie.supervisor], ["UnitFileState"])[0]["UnitFileState"] != "enabled":
+    elif systemd.show([tie.supervisor], ["UnitFileState"])[0]["UnitFileState"] != UnitFileState.ENABLED:
         yield Flaw(Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(tie.supervisor)}`")
 
 
@@ -136,7 +136,7 @@ def _missing_files(definition: Definition, states: Mapping[str, State]) -> Itera
         path = kind.needed_file(state) if _is_loaded(state) else ""
         if path and not os.path.exists(path):
             yield Flaw(Effect.DOUBTFUL, f"{unit} needs {path}, which is missing", kind.missing_file_hint)
-        if definition.mounts or state["Type"] == "oneshot":
+        if definition.mounts or state["Type"] == ServiceType.ONESHOT:
             return
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import LoadState, State
+from polity_cli.system.systemd import LoadState, ServiceType, State
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
@@ -79,7 +79,7 @@ def _needed_units(
 
 def _leaves_work(name: str, state: State) -> bool:
     """Return whether a service sets up something lasting, other than a module or the like for the machine."""
-    if state["Type"] != "oneshot" or is_task(state) or name.startswith("systemd-"):
+    if state["Type"] != ServiceType.ONESHOT or is_task(state) or name.startswith("systemd-"):
         return False
     return state["DefaultDependencies"] != "no" or bool(state["ExecStop"] or state["ExecStopPost"])
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, SubState
 from polity_cli.units.members.login_sessions import MARK_VARIABLE
 from polity_cli.units.members.states import is_up
 
@@ -128,7 +128,7 @@ class ContainerWatch:
     def sight(self, state: State) -> Sighting:
         """Return what has become of the container of this unit."""
         container = Container.of(state)
-        has_left_it = is_up(state) and state["SubState"] == "exited"
+        has_left_it = is_up(state) and state["SubState"] == SubState.EXITED
         if container is None or container in self._tasks or not has_left_it:
             return Sighting.NONE
         pid, started = self._processes.get(container, (0, ""))

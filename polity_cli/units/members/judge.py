@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from polity_cli.system.systemd import ActiveState, State, is_down
+from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import (
     awaits_restart,
@@ -67,7 +67,7 @@ def judge_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | None:
         return UnitVerdict(UnitEnding.TAKEN_ALONG, unit)
     if needed:
         return UnitVerdict(UnitEnding.CRASHED, unit, f"{needed} has ended, and {unit} needs it")
-    if _was_skipped(state) or state["Result"] == "exec-condition":
+    if _was_skipped(state) or state["Result"] == UnitResult.EXEC_CONDITION:
         return _failed_start(unit, snapshot)
     if any(snapshot.states[mount]["Job"] for mount in snapshot.definition.mounts_before(unit)):
         return None  # the mount gets the verdict, if its stop succeeds

@@ -20,7 +20,7 @@ from math import inf
 from polity_cli.consensus.shell import shell_word
 from polity_cli.system import files, logind, processes, systemd
 from polity_cli.system.logind import LoginSession
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, SubState
 from polity_cli.system.unit_files import read
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.states import time_of
@@ -89,7 +89,7 @@ def unproven_processes(state: State) -> set[int]:
         return set()
     if state["PAMName"] or _calls_su(state):
         return _processes_in(orphans)
-    if state["SubState"] == "exited":  # a script that the start has called may call su
+    if state["SubState"] == SubState.EXITED:  # a script that the start has called may call su
         return _processes_in(session for session in orphans if _opened_at_start(session, state, 0))
     return set()
 

@@ -4,7 +4,7 @@ An example is nfs-mountd, which starts before nfs-server. Nothing in its own fil
 part gets the guard of its service, and no order that could make a cycle. It then moves as any other follower.
 """
 
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import ServiceType, State
 from polity_cli.units.members.kinds.interface import related
 
 PROPERTIES = (
@@ -32,4 +32,4 @@ def loosely_bound(state: State) -> list[str]:
 
 def is_umbrella(state: State) -> bool:
     """Return whether a service has no work of its own, as postgresql.service, which only groups others."""
-    return state["Type"] == "oneshot" and not (state["ExecStop"] or state["ExecStopPost"])
+    return state["Type"] == ServiceType.ONESHOT and not (state["ExecStop"] or state["ExecStopPost"])

@@ -14,7 +14,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import State, UnitResult, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import is_mount
 from polity_cli.units.members.members import UNCHECKED, Members
@@ -208,7 +208,7 @@ class Removal:
 
     def _note_timeouts(self, states: dict[str, State]) -> None:
         for name, state in states.items():
-            if state["Result"] != "timeout":
+            if state["Result"] != UnitResult.TIMEOUT:
                 self._within_time.add(name)
             elif name in self._within_time and _was_killed_after_timeout(state):
                 self._has_systemd_killed = True

@@ -6,7 +6,7 @@ from math import inf
 from time import monotonic
 
 from polity_cli.errors import Unfit
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import State, SubState
 from polity_cli.units.members.containers import is_unchanged, start_time
 from polity_cli.units.members.engines import Throttle
 from polity_cli.units.members.sight import Sight
@@ -94,7 +94,7 @@ class StackWatch:
         if running or doubt or _has_waited_for_all(stack, state):
             return Sight(doubt=doubt)
         idle = f"no container of {unit} runs"
-        return Sight(lost=idle) if state["SubState"] == "exited" else Sight(doubt=idle)
+        return Sight(lost=idle) if state["SubState"] == SubState.EXITED else Sight(doubt=idle)
 
     def _is_of_this_start(self, container: StackContainer, state: State) -> bool:
         """Return False for what earlier starts have left, such as a service that the file has no more."""
@@ -119,7 +119,7 @@ class StackWatch:
 
 def _has_waited_for_all(stack: Stack, state: State) -> bool:
     """Return whether the unit has run a stack of jobs to its end."""
-    return state["SubState"] == "exited" and not stack.command.detaches
+    return state["SubState"] == SubState.EXITED and not stack.command.detaches
 
 
 def _is_server(container: StackContainer, others: Sequence[StackContainer]) -> bool:

@@ -5,7 +5,7 @@ import signal
 from math import inf
 
 from polity_cli.system import systemd
-from polity_cli.system.systemd import ActiveState, State, is_down
+from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 
 
 def is_up(state: State) -> bool:
@@ -19,7 +19,7 @@ def is_running(state: State) -> bool:
 
 def awaits_restart(state: State) -> bool:
     """Return whether the service has ended by itself. A named service then waits for ever."""
-    return state["SubState"] == "auto-restart"
+    return state["SubState"] == SubState.AUTO_RESTART
 
 
 def is_dying(state: State) -> bool:
@@ -30,7 +30,7 @@ def is_dying(state: State) -> bool:
 
 def is_task(state: State) -> bool:
     """Return whether the service is meant to end."""
-    return state["Type"] == "oneshot" and state["RemainAfterExit"] != "yes"
+    return state["Type"] == ServiceType.ONESHOT and state["RemainAfterExit"] != "yes"
 
 
 def was_main_killed(state: State) -> bool:
@@ -58,17 +58,17 @@ def how_it_ended(unit: str, state: State) -> str:
     if step := failed_step(state):
         return f"{unit} did not start: {step}"
     text = f"{unit} has ended: {state['Result']}"
-    if state["ExecMainStatus"] != "0" or state["Result"] == "success":
+    if state["ExecMainStatus"] != "0" or state["Result"] == UnitResult.SUCCESS:
         return f"{text}, status {state['ExecMainStatus']}"
     return text
 
 
 def failed_step(state: State) -> str:
     """Return the command of the start that has failed, or "". ExecMainStatus may be of an earlier start."""
-    if state["Result"] == "success":
+    if state["Result"] == UnitResult.SUCCESS:
         return ""
     for key in ("ExecStartPre", "ExecStart", "ExecStartPost"):
-        is_main_process = key == "ExecStart" and state["Type"] != "forking"
+        is_main_process = key == "ExecStart" and state["Type"] != ServiceType.FORKING
         if not is_main_process and (failure := systemd.failure_in(state[key])):
             return f"{key}={failure}"
     return ""

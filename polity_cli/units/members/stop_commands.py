@@ -9,7 +9,7 @@ import re
 from typing import NamedTuple
 
 from polity_cli.system import files, systemd
-from polity_cli.system.systemd import State
+from polity_cli.system.systemd import ServiceType, State, UnitResult
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.containers import Container, uses_engine
 from polity_cli.units.members.login_sessions import MARK_VARIABLE
@@ -19,7 +19,7 @@ PROPERTIES = (
     *("Type", "RemainAfterExit", "Result", "ExecStop", "ExecStopPost", "TimeoutStopUSec", "ExecMainCode"),
     *("ExecMainStatus", *(f"{event}ExitTimestampMonotonic" for event in ("ExecMain", "Active", "Inactive"))),
 )
-_DAEMONS = ("forking", "notify", "notify-reload", "dbus")
+_DAEMONS = (ServiceType.FORKING, ServiceType.NOTIFY, ServiceType.NOTIFY_RELOAD, ServiceType.DBUS)
 """With these types, the main process is the work itself."""
 _NOT_COPIED = re.compile(
     r"Exec(Start|Stop|Condition|Reload).*|Restart.*|Timeout.*|Type|ExitType|RemainAfterExit|PIDFile|Sockets"
@@ -40,13 +40,13 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
     A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
     knowledge: systemd notes a kill only for a main process.
     """
-    if state["Result"] == "success" or is_task(state):
+    if state["Result"] == UnitResult.SUCCESS or is_task(state):
         return None
     container = Container.of(state) or ComposeCommand.of(state)
     keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
     if not keys:
         return None
-    is_work_out_of_sight = state["Type"] == "oneshot" or (uses_engine(state) and container is None)
+    is_work_out_of_sight = state["Type"] == ServiceType.ONESHOT or (uses_engine(state) and container is None)
     if is_work_out_of_sight:
         return Debt(keys, must_succeed=True)
     is_dead = _has_crashed(state) or was_main_killed(state)

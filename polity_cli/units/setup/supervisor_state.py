@@ -15,7 +15,7 @@ from polity_cli.run import pins
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
-from polity_cli.system.systemd import State, is_down
+from polity_cli.system.systemd import State, SubState, is_down
 from polity_cli.system.unit_files import read
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
@@ -99,7 +99,7 @@ def look_at(tie: Tie) -> SupervisorState | None:
     """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
     (unit,) = systemd.show([tie.supervisor], _PROPERTIES)
     line = _line_of(tie, unit)
-    if is_down(unit) or unit["SubState"].startswith("auto-restart"):
+    if is_down(unit) or unit["SubState"].startswith(SubState.AUTO_RESTART):
         return SupervisorState(False, _record_after_end(tie, unit), line)
     if unit["MainPID"] == "0":
         return None

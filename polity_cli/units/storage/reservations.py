@@ -120,7 +120,7 @@ def register_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
 
 
 def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
-    """Take steps 2 to 5."""
+    """Remove the keys of earlier holders, and reserve the disk: steps 2 to 5 above."""
     for _ in range(_ROUNDS):
         others = confirmed_rivals(disk, key, access)
         with suppress(Conflict):  # a key has gone meanwhile, perhaps this node's

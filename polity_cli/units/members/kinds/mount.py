@@ -11,7 +11,7 @@ from time import monotonic
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.systemd import ActiveState, State, is_down
+from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks
@@ -128,7 +128,7 @@ class MountKind(MemberKind):
         """Free the mount by force. systemd tries first, because it stops the users in their own way."""
         stop = steps.attempts.get((self.name, "stop"))
         was_repeated = stop is not None and stop.number > 1
-        has_failed = is_down(state) or (was_repeated and state["Result"] != "success")
+        has_failed = is_down(state) or (was_repeated and state["Result"] != UnitResult.SUCCESS)
         if has_failed or steps.is_hurried:
             number = self._signal_for_users(steps)
             steps.attempt(self.name, f"evict {number}", partial(members.mount(self.name).evict, number))

@@ -10,7 +10,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
-from polity_cli.system.systemd import ActiveState, State, is_down
+from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
 from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity
@@ -68,7 +68,7 @@ class ServiceKind(MemberKind):
         return program[1] if program else ""
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        if state["Type"] == "oneshot" and not self._can_be_undone(state):
+        if state["Type"] == ServiceType.ONESHOT and not self._can_be_undone(state):
             yield f"{self.name} has no ExecStop=, so nothing undoes what it has set up"
         yield from super().caveats(definition, state)
         if state["OnFailure"]:
@@ -79,10 +79,11 @@ class ServiceKind(MemberKind):
 
     def may_outlive_processes(self, state: State) -> bool:
         """With a stop command, the main process may be a mere client of the real work."""
-        return self._can_be_undone(state) and state["Type"] in ("simple", "exec", "oneshot")
+        client_types = (ServiceType.SIMPLE, ServiceType.EXEC, ServiceType.ONESHOT)
+        return self._can_be_undone(state) and state["Type"] in client_types
 
     def is_lasting(self, state: State) -> bool:
-        return state["Type"] == "oneshot"
+        return state["Type"] == ServiceType.ONESHOT
 
     # Files
 
@@ -102,7 +103,7 @@ class ServiceKind(MemberKind):
 [Service]
 EnvironmentFile=-{tie.permit}
 # A unit that ends by itself waits for a restart that never comes. So polity can tell that from a stop.
-Restart={"on-failure" if state["Type"] == "oneshot" else "always"}
+Restart={"on-failure" if state["Type"] == ServiceType.ONESHOT else "always"}
 RestartSec=infinity
 RestartPreventExitStatus=
 """
@@ -188,7 +189,7 @@ RestartPreventExitStatus=
             if attempt is None or (debt.must_succeed and attempt.task.exception()):
                 steps.attempt(self.name, "undo", partial(stop_commands.run, state, debt))
                 return owed
-        if state["Result"] != "success":  # or the next supervisor would find the same debt
+        if state["Result"] != UnitResult.SUCCESS:  # or the next supervisor would find the same debt
             systemd.systemctl("reset-failed", "--", self.name)
         return ""
 
@@ -199,7 +200,7 @@ def sockets_of(state: State) -> list[str]:
 
 def has_lost_its_daemon(state: State) -> bool:
     """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
-    has_exited = state["Type"] != "oneshot" and state["SubState"] == "exited"
+    has_exited = state["Type"] != ServiceType.ONESHOT and state["SubState"] == SubState.EXITED
     if not has_exited or cgroup.processes_in({state["ControlGroup"]} - {""}):
         return False
     return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
