@@ -150,7 +150,7 @@ class Draw:
             self._run: 1,
             self._set_up_again: 4,
             self._vote_again: 15,
-            self._without_effect: 1.5,
+            self._without_effect: 2,
             self._recall_stranded: 15,
             self._voters: 3,
             self._voters_add: 0.5 if len(view.voters) == len(NODES) else 20,
@@ -419,7 +419,10 @@ class Draw:
 
     def _without_effect(self) -> Action:
         """Commands that lack their confirmation, or find nothing to do in a founded polity."""
+        role = self._role()
         choices = [
+            self._command("service accept-loss", role, "--yes", role=role),  # no role has a mirror
+            polity("service test-fence", self._node()),
             self._command("found"),
             self._command("dissolve"),
             polity("succeed", self._node()),
