@@ -11,8 +11,9 @@ from typing import Any
 
 from tests.hosts import recipe_pages
 from tests.hosts.package import run
-from tests.machines import events
+from tests.machines import events, image, nfs
 from tests.machines.judges import Lookout
+from tests.machines.monitoring import Monitoring
 from tests.machines.site import Machine, Site, until
 from tests.machines.trial import PostgreSQL
 
@@ -29,6 +30,7 @@ class Mirror(PostgreSQL):
         super().__init__(site, lookout, lease_s // 2)  # no stop races with a reset
 
     def set_up(self) -> None:
+        self.monitoring = Monitoring(self.site)
         self.site.on_both(lambda machine: machine.do("polity join 10.0.0.3 --vote --timeout 500"))
         self.site.polity("voters sync --timeout 100")
         self.site.on_both(lambda machine: self.make_half(machine, machine.name))
@@ -79,8 +81,14 @@ class Mirror(PostgreSQL):
         assert self.site.try_polity("status").returncode != 0
 
     def ride_out(self, fault: Callable[[], object], words: str) -> None:
-        """Checks that a fault restarts nothing and shows in status. Notes how long the writes wait."""
+        """Checks that a fault restarts nothing and shows in status."""
         server = self.server()
+        self.measure_wait(fault)
+        self.expect_problem(words)
+        assert self.server() == server, "the server was restarted"
+
+    def measure_wait(self, fault: Callable[[], object]) -> None:
+        """Notes how long the writes wait after a fault."""
         self.holder.do("dmesg --clear")
         fault()
         commits = {len(self.client.confirmed()): time.monotonic()}
@@ -89,11 +97,9 @@ class Mirror(PostgreSQL):
             assert time.monotonic() < max(commits.values()) + 120, "the writes do not go on"
             time.sleep(0.1)
         gap_s = max(later - earlier for earlier, later in pairwise(commits.values()))
-        self._seen.append(f"at most {gap_s:.1f} s between commits")
+        self.report(f"at most {gap_s:.1f} s between commits")
         if times := re.findall(r"([\d.]+)\].*susp\(", self.holder.do("dmesg")):
-            self._seen.append(f"{float(times[1]) - float(times[0]):.1f} s of them for the handler")
-        self.expect_problem(words)
-        assert self.server() == server, "the server was restarted"
+            self.report(f"{float(times[1]) - float(times[0]):.1f} s of them for the handler")
 
     def lose_disk(self, machine: Machine) -> None:
         """Makes each access fail. The disk returns with its data at the next boot."""
@@ -114,17 +120,17 @@ def standby_loses_power(trial: Mirror) -> None:
 
 def witness_loses_power(trial: Mirror) -> None:
     server = trial.server()
-    trial.site.kill_voter()
+    trial.measure_wait(trial.site.pull_voters_plug)
     trial.watch(1.2 * trial.lease_s)
     trial.client.wait_for_commits()
-    trial.site.start_voter()
+    trial.site.switch_voter_on()
     assert trial.server() == server, "the server was restarted"
 
 
 def all_lose_power(trial: Mirror) -> None:
     trial.site.on_both(Machine.pull_plug)
-    trial.site.kill_voter()
-    trial.site.start_voter()
+    trial.site.pull_voters_plug()
+    trial.site.switch_voter_on()
     trial.site.on_both(Machine.switch_on)
     trial.expect_start()
 
@@ -200,8 +206,7 @@ def standby_loses_disk(trial: Mirror) -> None:
     trial.expect_block()
 
 
-def death_during_resync(trial: Mirror) -> None:
-    trial.lose_link()
+def _begin_slow_resync(trial: Mirror) -> None:
     trial.holder.do(f"dd if=/dev/urandom of={_DATA}/ballast bs=1M count=20 conv=fsync")
     for machine in trial.site.machines:  # they swap their rates when they connect
         machine.do("drbdsetup disk-options 0 --c-max-rate=250k")
@@ -209,6 +214,51 @@ def death_during_resync(trial: Mirror) -> None:
     trial.expect_problem("is catching up")
     trial.wait(lambda: trial.mirror()["percent"] > 5, "some progress")
     trial.standby.do("grep SyncTarget /proc/drbd")
+
+
+def page_metrics_and_messages(trial: Mirror) -> None:
+    monitoring = trial.monitoring
+    trial.wait(lambda: monitoring.synced_ratio() == 1, "the metric of a whole mirror")
+    monitoring.forget_messages()
+    trial.lose_link()
+    trial.wait(lambda: monitoring.synced_ratio() == 0, "the metric of a broken mirror")
+    monitoring.expect_on_page(f"is broken.*only current copy is on {trial.holder.name}", "broken.png")
+    monitoring.expect_message("WARN.* mirror r0 of db is broken")
+    _begin_slow_resync(trial)
+    trial.wait(lambda: 0.05 < monitoring.synced_ratio() < 0.99, "the metric of a resync")
+    monitoring.expect_on_page(r"is catching up on db.: \d+% done", "resync.png")
+    trial.site.on_both(lambda machine: machine.do("drbdadm adjust r0"))
+    monitoring.expect_message("OK.* mirror r0 of db")
+    trial.wait(lambda: monitoring.synced_ratio() == 1, "the metric of a whole mirror")
+
+
+def nfs_through_own_address(trial: Mirror) -> None:
+    """The client still reaches the deposed holder, whose kernel must not confirm the frozen write."""
+    add = f"{recipe_pages.commands(trial.page, 'Set it up')[-1]} --lease {trial.lease_s} --timeout 200"
+    client = trial.standby
+    trial.holder.do(f"install -d -o nobody {_DATA}/files")
+    for machine in (trial.holder, trial.standby):
+        machine.do(f"echo '{_DATA}/files *(rw,sync,no_subtree_check,fsid=0)' >/etc/exports")
+        machine.do(add.replace(" --ip", " nfs-server --ip"))
+    trial.holder.do("until systemctl is-active nfs-server; do sleep 2; done")
+    client.write("writer.py", nfs.WRITER.encode())
+    own_address = image.address(1, trial.holder.number)
+    client.do(f"mount -t nfs4 {own_address}:/ /mnt; {nfs.START_WRITER}")
+    trial.wait(lambda: len(client.do("cat /run/synced").split()) > 3, "writes by NFS", every_s=3)
+    trial.start_clock()
+    isolated_holder(trial)
+    synced = client.do("cat /run/synced; systemctl kill --signal=KILL writer; umount -fl /mnt").split()
+    lost = set(synced) - set(client.do(f"tr -d ' \\0' <{_DATA}/files/orders").split())
+    assert not lost, f"{len(lost)} of {len(synced)} synced writes are lost"
+    trial.report(f"none of {len(synced)} synced writes lost")
+    trial.holder.mend_cable()
+    for machine in (trial.holder, trial.standby):
+        machine.do(f"{add} --drop nfs-server; sync")
+
+
+def death_during_resync(trial: Mirror) -> None:
+    trial.lose_link()
+    _begin_slow_resync(trial)
     trial.holder.pull_plug()
     trial.expect_block()
     assert "no complete copy" in trial.standby.do("! polity service accept-loss db --yes")
@@ -255,14 +305,13 @@ def wrong_settings(trial: Mirror) -> None:
 def new_server(trial: Mirror) -> None:
     server = trial.server()
     new = trial.standby
-    key = trial.holder.do(r"serf keys -list | sed -n 's/ *\[.*//p'").strip()
     new.pull_plug()
     new.erase_system()
     _erase(new)
     new.switch_on()
     new.install(trial.site.folder / "current.deb")
     new.make_serf_patient()
-    new.do(f"echo {key} | polity join 10.0.0.3 --timeout 500")
+    new.do(f"echo {trial.site.key} | polity join 10.0.0.3 --timeout 500")
     trial.make_half(new, "db2")
     trial.follow("Set it up", new)
     assert trial.server() == server, "the server was restarted"
@@ -284,6 +333,8 @@ EVENTS = {
         link_then_holder,
         isolated_holder,
         stuck_holder,
+        page_metrics_and_messages,
+        nfs_through_own_address,
         holder_loses_disk,
         standby_loses_disk,
         death_during_resync,

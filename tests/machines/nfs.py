@@ -24,7 +24,7 @@ ip -n client link set lo up
 """
 # Any error ends it. A lock that the client could not reclaim makes the next write fail. Each record has a
 # page of its own, because the client could send a lost record again with a later one of the same page.
-_WRITER = """
+WRITER = """
 import fcntl, itertools, os, time
 with open("/mnt/orders", "wb", buffering=0) as file:
     fcntl.lockf(file, fcntl.LOCK_EX)
@@ -34,7 +34,7 @@ with open("/mnt/orders", "wb", buffering=0) as file:
         print(number, flush=True)
         time.sleep(0.5)
 """
-_START_WRITER = (
+START_WRITER = (
     "systemd-run --unit=writer --property=StandardOutput=truncate:/run/synced python3 /root/writer.py"
 )
 
@@ -59,8 +59,8 @@ class NFS(Trial):
         super().settle()
         self.site.network.ip(f"link set db2-{_CARD} master switch0")
         (mount,) = recipe_pages.commands(self.page, "Mount it")
-        self.client.write("writer.py", _WRITER.encode())
-        self.client.do(f"{_CONNECT}nsenter --net=/run/netns/client {mount}; {_START_WRITER}")
+        self.client.write("writer.py", WRITER.encode())
+        self.client.do(f"{_CONNECT}nsenter --net=/run/netns/client {mount}; {START_WRITER}")
         self.expect_writes()
 
     def synced(self) -> list[str]:

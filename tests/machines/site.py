@@ -22,6 +22,8 @@ from tests.machines import guest, image
 from tests.netns.namespace import ENV, Namespace
 
 PATIENCE_S = 600
+_CLIENT = image.address(0, 4)
+_VOTER = image.address(0, 3)
 
 # Most of these spare the emulator work. With fixed addresses, it need not translate each program anew.
 _KERNEL_OPTIONS = (
@@ -43,7 +45,7 @@ def until(condition: Callable[[], Any], what: str, every_s: float = 1) -> Any:
 class Machine:
     def __init__(self, site: Site, number: int) -> None:
         self.name = f"db{number}"
-        self._site, self._number = site, number
+        self._site, self.number = site, number
         self._disk = site.folder / f"{self.name}.qcow2"
         self._console = site.folder / f"{self.name}.console"
         self._monitor = site.folder / f"{self.name}.monitor"
@@ -73,7 +75,7 @@ class Machine:
         self.pull_plug()
         options = [
             # The chipset of q35 has a second watchdog, which resets nothing up to this version.
-            ("-machine", "pc-q35-7.2" if self._number == 1 else "pc"),
+            ("-machine", "pc-q35-7.2" if self.number == 1 else "pc"),
             ("-m", "1G"),
             ("-display", "none"),
             ("-serial", f"file:{self._console}"),
@@ -95,7 +97,7 @@ class Machine:
         for card in image.CARDS:
             options += [
                 ("-netdev", f"tap,id=card{card},ifname={self.name}-{card},script=no,downscript=no"),
-                ("-device", f"virtio-net,netdev=card{card},mac={image.mac(card, self._number)},romfile="),
+                ("-device", f"virtio-net,netdev=card{card},mac={image.mac(card, self.number)},romfile="),
             ]
         words = [word for option in options for word in option]
         self._qemu = site.spawn(
@@ -162,7 +164,7 @@ class Machine:
 
     def _ask(self, request: object, timeout_s: float, content: bytes = b"") -> dict[str, Any]:
         with self._site.network.inside():
-            connection = socket.create_connection((image.address(1, self._number), guest.PORT), timeout_s)
+            connection = socket.create_connection((image.address(1, self.number), guest.PORT), timeout_s)
         with connection, connection.makefile() as lines:
             connection.sendall(json.dumps(request).encode() + b"\n" + content)
             line = lines.readline()
@@ -178,6 +180,7 @@ class Site:
         self.children, self.image, self.folder = children, image_folder, folder
         self.shared = folder / "shared"
         run("truncate", "--size=600M", self.shared)
+        self.key = run("serf", "keygen").strip()
         (folder / "db3.toml").touch()
         self._env = {**ENV, "POLITY_CONFIG": f"{folder}/db3.toml", "POLITY_STATE_DIR": f"{folder}/db3"}
         self._polity = str(Path(sys.executable).with_name("polity"))
@@ -188,14 +191,14 @@ class Site:
                 f"link add switch{card} address {image.mac(card, 3)} up type bridge",
                 f"address add {image.address(card, 3)}/24 dev switch{card}",
             )
+        # The client keeps its address when db3 loses power.
+        self.network.ip(
+            f"address add {_CLIENT}/32 dev switch0", f"route add {guest.FLOATING} dev switch0 src {_CLIENT}"
+        )
         self.machines = (Machine(self, 1), Machine(self, 2))
 
     def found(self, package: Path) -> None:
-        key = run("serf", "keygen").strip()
-        self.spawn(
-            "db3.serf",
-            *f"serf agent -node=db3 -bind=10.0.0.3 -profile=wan -tag polity=voter -encrypt={key}".split(),
-        )
+        self._start_serf()
         self.start_voter()
         until(lambda: self.try_polity("found --expect 1 --min-votes 1").returncode == 0, "the founding")
 
@@ -203,9 +206,25 @@ class Site:
             machine.switch_on()
             machine.install(package)
             machine.make_serf_patient()
-            machine.do(f"echo {key} | polity join 10.0.0.3 --no-vote --timeout 500; sync")
+            machine.do(f"echo {self.key} | polity join 10.0.0.3 --no-vote --timeout 500; sync")
 
         self.on_both(join)
+
+    def _start_serf(self) -> None:
+        options = f"-node=db3 -bind={_VOTER} -profile=wan -tag polity=voter -encrypt={self.key}"
+        peers = f"-snapshot={self.folder}/db3.peers"
+        self._serf = self.spawn("db3.serf", "serf", "agent", *options.split(), peers)
+
+    def pull_voters_plug(self) -> None:
+        """Its address goes first, so that no peer hears of the end of a connection."""
+        self.network.ip(f"address delete {_VOTER}/24 dev switch0")
+        self.children.end(self._serf)
+        self.kill_voter()
+
+    def switch_voter_on(self) -> None:
+        self.network.ip(f"address add {_VOTER}/24 dev switch0")
+        self._start_serf()
+        self.start_voter()
 
     def start_voter(self) -> None:
         self._voter = self.spawn("db3.agent", self._polity, "agent")

@@ -1,0 +1,47 @@
+"""What db3 shows to people and programs: its page, its metrics and its messages."""
+
+from __future__ import annotations
+
+import json
+import re
+from urllib.request import ProxyHandler, build_opener
+
+from tests.machines.site import PATIENCE_S, Site, until
+from tests.support.browser import Browser
+
+_LISTEN = "127.0.0.1:7380"
+
+
+class Monitoring:
+    """Restarts db3's agent with the tables that it needs."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._messages = site.folder / "messages"
+        self.forget_messages()
+        (site.folder / "db3.toml").write_text(
+            f'[http]\nlisten = "{_LISTEN}"\n[notify]\nexec = "cat >>{self._messages}"\nwarn_after_s = 5\n'
+        )
+        site.kill_voter()
+        site.start_voter()
+
+    def synced_ratio(self) -> float:
+        """Returns -1 while there is no such metric."""
+        with self._site.network.inside():
+            answer = build_opener(ProxyHandler({})).open(f"http://{_LISTEN}/metrics", timeout=PATIENCE_S)
+        with answer:
+            found = re.search(r'^polity_mirror_synced_ratio\{role="db"\} (\S+)', answer.read().decode(), re.M)
+        return float(found[1]) if found else -1
+
+    def expect_on_page(self, pattern: str, picture: str) -> None:
+        with self._site.network.inside(), Browser(self._site.folder / "browser") as browser:
+            browser.open(f"http://{_LISTEN}/")
+            browser.wait_for(f"RegExp({json.dumps(pattern)}).test(document.body.innerText)")
+            browser.screenshot(self._site.folder / picture)
+            assert not browser.errors
+
+    def forget_messages(self) -> None:
+        self._messages.write_text("")
+
+    def expect_message(self, pattern: str) -> None:
+        until(lambda: re.search(pattern, self._messages.read_text()), f"a message with {pattern!r}")
