@@ -30,7 +30,6 @@ class Mirror(PostgreSQL):
         super().__init__(site, lookout, lease_s // 2)  # no stop races with a reset
 
     def set_up(self) -> None:
-        self.monitoring = Monitoring(self.site)
         self.site.on_both(lambda machine: machine.do("polity join 10.0.0.3 --vote --timeout 500"))
         self.site.polity("voters sync --timeout 100")
         self.site.on_both(lambda machine: self.make_half(machine, machine.name))
@@ -217,9 +216,8 @@ def _begin_slow_resync(trial: Mirror) -> None:
 
 
 def page_metrics_and_messages(trial: Mirror) -> None:
-    monitoring = trial.monitoring
+    monitoring = Monitoring(trial.site)
     trial.wait(lambda: monitoring.synced_ratio() == 1, "the metric of a whole mirror")
-    monitoring.forget_messages()
     trial.lose_link()
     trial.wait(lambda: monitoring.synced_ratio() == 0, "the metric of a broken mirror")
     monitoring.expect_on_page(f"is broken.*only current copy is on {trial.holder.name}", "broken.png")

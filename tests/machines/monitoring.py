@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from urllib.request import ProxyHandler, build_opener
 
 from tests.machines.site import PATIENCE_S, Site, until
@@ -18,7 +19,7 @@ class Monitoring:
     def __init__(self, site: Site) -> None:
         self._site = site
         self._messages = site.folder / "messages"
-        self.forget_messages()
+        self._messages.write_text("")
         (site.folder / "db3.toml").write_text(
             f'[http]\nlisten = "{_LISTEN}"\n[notify]\nexec = "cat >>{self._messages}"\nwarn_after_s = 5\n'
         )
@@ -27,10 +28,11 @@ class Monitoring:
 
     def synced_ratio(self) -> float:
         """Returns -1 while there is no such metric."""
-        with self._site.network.inside():
-            answer = build_opener(ProxyHandler({})).open(f"http://{_LISTEN}/metrics", timeout=PATIENCE_S)
-        with answer:
-            found = re.search(r'^polity_mirror_synced_ratio\{role="db"\} (\S+)', answer.read().decode(), re.M)
+        text = ""
+        opener = build_opener(ProxyHandler({}))
+        with suppress(OSError), self._site.network.inside():
+            text = opener.open(f"http://{_LISTEN}/metrics", timeout=PATIENCE_S).read().decode()
+        found = re.search(r'^polity_mirror_synced_ratio\{role="db"\} (\S+)', text, re.MULTILINE)
         return float(found[1]) if found else -1
 
     def expect_on_page(self, pattern: str, picture: str) -> None:
@@ -39,9 +41,6 @@ class Monitoring:
             browser.wait_for(f"RegExp({json.dumps(pattern)}).test(document.body.innerText)")
             browser.screenshot(self._site.folder / picture)
             assert not browser.errors
-
-    def forget_messages(self) -> None:
-        self._messages.write_text("")
 
     def expect_message(self, pattern: str) -> None:
         until(lambda: re.search(pattern, self._messages.read_text()), f"a message with {pattern!r}")

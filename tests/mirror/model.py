@@ -5,8 +5,7 @@ either half may try to start at any time. Each write of the mark may arrive late
 
 It assumes that a disk fails only while the other copy is current, or once the mark names it. In that case
 its half is primary, or neither is: DRBD thaws a stale primary that meets a diskless secondary. It also
-assumes that a rescue takes longer than DRBD's time-out, that `was_proven` follows DRBD without delay, and
-that no half shows a dead link for longer than that time-out.
+assumes that a rescue takes longer than DRBD's time-out, and that a supervisor sees each state of its disk.
 """
 
 import sys
@@ -52,6 +51,9 @@ class World(NamedTuple):
 
     def with_own(self, **fields):
         return self._replace(own=self.own._replace(**fields))
+
+    def knowing(self, **fields):
+        return self._replace(pair=self.pair._replace(own=self.pair.own.showing(**fields)))
 
     @property
     def half(self):
@@ -102,6 +104,10 @@ def _keeper_steps(world):
     elif call.step == "observe":
         value = rules.next_mark(call.value, half, is_working=node.is_working)
         yield f"observes, and sends {value}", _sent(idle, call, value)
+        if value is Current.QUESTIONED and call.is_latest:
+            yield "asks", written(idle, value).knowing(has_asked=True)
+        if rules.is_answered(call.value, half):
+            yield "has its answer", idle.knowing(was_proven=True)
         discards = rules.must_discard(call.value, half)
         yield "connects", idle._replace(pair=drbd.connect(world.pair, discards=discards))
         if rules.may_promote(call.value, half) and not half.is_primary:

@@ -25,8 +25,9 @@ class Side(NamedTuple):
 
     def showing(self, **fields):
         half = self.half._replace(**fields)
-        was_proven = half.is_proven and not rules.needs_time_out(half)
-        return self._replace(half=half._replace(was_proven=was_proven))
+        was_proven = half.is_proven and not rules.needs_answer(half)
+        has_asked = half.has_asked and half.is_up_to_date and not was_proven
+        return self._replace(half=half._replace(was_proven=was_proven, has_asked=has_asked))
 
 
 class Pair(NamedTuple):
@@ -49,8 +50,7 @@ def _with(pair, own, other=None):
 def _told(side, peer):
     is_ahead = side.half.is_up_to_date and peer.disk is DISKLESS and (side.half.is_primary or peer.is_primary)
     side = side.showing(peer_disk=peer.disk, is_peer_primary=peer.is_primary)
-    lasting = side.half._replace(was_proven=side.half.is_proven)  # a link that works outlasts any time-out
-    return side._replace(half=lasting, is_ahead=side.is_ahead or is_ahead)
+    return side._replace(is_ahead=side.is_ahead or is_ahead)
 
 
 def _metadata(side):

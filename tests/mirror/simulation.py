@@ -33,7 +33,7 @@ from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import Mount
 
 _NODES = ("n0", "n1")
-_RESOURCE = Resource("r0", 0, {"disk": "/dev/sdb", "ping-int": "3"}, is_simple=True)
+_RESOURCE = Resource("r0", 0, {"disk": "/dev/sdb"}, is_simple=True)
 _TICK_S = 0.25
 _TIME_OUT_S = {True: 1.0, False: 6.0}
 """Until a primary, or else a secondary, notices that the link is gone."""
@@ -78,7 +78,7 @@ class Mirrored(Ties):
         patch.setattr(MirrorStorage, "resource", lambda _: _RESOURCE)
         patch.setattr(resources, "find", lambda _: _RESOURCE)
         patch.setattr(resources, "flaws", lambda _: ())
-        patch.setattr(drbd, "observe", lambda _: self._half(current().node))
+        patch.setattr(drbd, "observe", lambda _: self._half(current().node)._replace(was_proven=False))
         patch.setattr(drbd, "has_primary", lambda: self._half(current().node).is_primary)
         patch.setattr(drbd, "disk_id", lambda _: self._disk_ids[current().node])
         patch.setattr(drbd, "run", self._run_tool)

@@ -89,15 +89,12 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
     assert [flaw.text for flaw in mirror().flaws()] == [str(refusal.value)]
 
 
-@pytest.mark.parametrize(("settings", "time_out_s"), [("", 20.5), ("ping-int 3; ping-timeout 50;", 11)])
-def test_the_time_out_follows_the_settings(texts, settings, time_out_s):
-    texts["dump"] = texts["dump"].replace("common {", f"common {{ net {{ {settings} }}")
-    assert mirror().resource().time_out_s == time_out_s
-
-
 def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkeypatch):
     tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
     monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
+    with pytest.raises(Unfit, match="would stop the work on db1"):
+        check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+    texts["status"] = STATUS.replace("Primary/Secondary", "Secondary/Primary")
     check_new_half(SimpleNamespace(node="db1"), mirror().resource())
     texts["status"] = STATUS.replace("SyncSource", "StandAlone")
     check_new_half(SimpleNamespace(node="db2"), mirror().resource())

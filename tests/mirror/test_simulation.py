@@ -46,6 +46,13 @@ def test_the_holder_writes_again_without_a_restart(incidents):
     assert any(45 < at_s < 50 for _, at_s in world.writes)
 
 
+@pytest.mark.slow
+def test_a_standby_can_take_over_soon_after_its_resync():
+    reboot = Incident(4.0, "n1", Kind.CRASH, ("4",))
+    world = play([reboot, Incident(17.0, "n0", Kind.CRASH, ("30",))])
+    assert any(node == "n1" and at_s < 40 for node, at_s in world.writes)
+
+
 @pytest.mark.release
 def test_a_deposed_half_that_stays_primary_is_cut_off():
     busy = Incident(4.0, "all", Fault.BUSY, ("40",))

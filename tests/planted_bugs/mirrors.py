@@ -84,7 +84,18 @@ def a_failed_handshake_proves_a_copy(patch):
     ),
 )
 def the_end_of_a_resync_proves_a_copy(patch):
-    patch.setattr(rules, "needs_time_out", lambda half: False)
+    patch.setattr(rules, "needs_answer", lambda half: False)
+
+
+@bug(MirrorModel(("leave", "lose_last_packet")))
+def a_primary_answers_without_a_look_at_its_peer(patch):
+    shipped = rules.next_mark
+
+    def next_mark(current, half, **facts):
+        is_asked = current is Current.QUESTIONED and half.is_primary
+        return Current.BOTH if is_asked else shipped(current, half, **facts)
+
+    patch.setattr(rules, "next_mark", next_mark)
 
 
 @bug(MirrorModel(("cut", "loses its disk")))

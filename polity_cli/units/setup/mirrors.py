@@ -15,7 +15,7 @@ from polity_cli.units.storage import registry
 from polity_cli.units.storage.mirror import drbd, handler, marks, rules
 from polity_cli.units.storage.mirror.marks import Copy, Mark
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Current
+from polity_cli.units.storage.mirror.rules import Current, DiskState
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.mirrors import has_mirror
@@ -40,17 +40,24 @@ def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkRep
 
 
 def check_new_half(session: Session, resource: Resource) -> None:
-    """Raise Unfit if the mark would have this half discard its data unseen. Raises PolityError.
+    """Raise Unfit if the mark would overwrite or demote this half. Raises PolityError.
 
     The mark outlasts the ties, so this half may have been in use since it was written.
     """
     mark = marks.read(session, resource.name)
-    if mark.node not in ("", session.node) and not drbd.observe(resource.minor).sees_peer_disk:
+    half = drbd.observe(resource.minor)
+    if mark.node in ("", session.node) or half.disk is DiskState.INCONSISTENT:
+        return
+    known = f"the voters know {mark.node} to have the only current copy of {resource.name}"
+    if not half.sees_peer_disk:
         raise Unfit(
-            f"the voters know {mark.node} to have the only current copy of {resource.name}, so polity could "
-            f"overwrite the copy on {session.node}",
-            hint="connect both halves with their disks first; /proc/drbd shows their state. To use this copy "
-            "alone, give --fence manual",
+            f"{known}, so polity could overwrite the copy on {session.node}",
+            hint="connect both halves with their disks first; /proc/drbd shows their state",
+        )
+    if half.is_primary:
+        raise Unfit(
+            f"{known}, so polity would stop the work on {session.node}",
+            hint=f"run `drbdadm secondary {resource.name}` here when the work may stop, and repeat this",
         )
 
 

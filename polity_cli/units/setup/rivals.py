@@ -43,7 +43,8 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
         return []
     if os.geteuid() == 0 and (resource := mirrors.resource_of(definition)):
         mirrors.check_name(role, resource.name, ties)
-        if tie.definition().fence != Fence.DISK:
+        before = tie.definition()
+        if (before.fence, before.disk_layers) != (definition.fence, definition.disk_layers):
             mirrors.check_new_half(session, resource)
     warnings = list(check_members(_report_of(role, definition), ties, known))
     # A node that has left may only be rebooting.

@@ -38,7 +38,7 @@ def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object
 
 def _awaits_proof(half: Half) -> bool:
     """Return whether the resync is over, but this half could not yet take over from a dead holder."""
-    return half.is_in_sync and rules.needs_time_out(half)
+    return half.is_in_sync and rules.needs_answer(half)
 
 
 def _state_of(half: Half) -> MirrorState:

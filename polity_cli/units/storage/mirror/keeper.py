@@ -25,10 +25,6 @@ _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
 """A connection that lasts from one check to the next was accepted by both halves."""
-_LONGEST_GAP_S = 2.0
-"""A gap between two observations counts for no more, because the machine may have been paused."""
-_LATE_TIMERS_S = 2.0
-"""The kernel rounds DRBD's timers up."""
 
 
 class Keeper:
@@ -41,8 +37,8 @@ class Keeper:
         self._read_s = -inf
         self._repaired_s = -inf
         self._frozen_since_s = inf
-        self._observed_s = -inf
-        self._proven_for_s = 0.0
+        self._proven_since_s = inf
+        self._has_asked = False
 
     @property
     def frozen_s(self) -> float:
@@ -65,16 +61,12 @@ class Keeper:
         return half
 
     def _with_proof(self, half: Half) -> Half:
-        half = half._replace(was_proven=self._note.was_proven and half.is_up_to_date)
-        now_s = boottime_s()
-        if half.is_proven and self.view.half.is_proven:
-            self._proven_for_s += min(now_s - self._observed_s, _LONGEST_GAP_S)
-        else:
-            self._proven_for_s = 0.0
-        self._observed_s = now_s
-        time_out_s = self.resource.time_out_s + _LATE_TIMERS_S + _LONGEST_GAP_S
-        needed_s = time_out_s if rules.needs_time_out(half) else _HANDSHAKE_S
-        return half._replace(was_proven=half.was_proven or self._proven_for_s >= needed_s)
+        self._has_asked &= half.is_up_to_date
+        was_proven = self._note.was_proven and half.is_up_to_date
+        half = half._replace(was_proven=was_proven, has_asked=self._has_asked)
+        self._proven_since_s = min(self._proven_since_s, boottime_s()) if half.is_proven else inf
+        has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
+        return half._replace(was_proven=was_proven or (has_lasted and not rules.needs_answer(half)))
 
     def _identify_disk(self) -> None:
         """Leave the handler its note. A disk that is just failing keeps its number, and stops no work."""
@@ -118,10 +110,13 @@ class Keeper:
             mark = marks.read(session, self.resource.name)
             half = self.observe()
             copy = Copy(session.node, self._note.disk_id)
+            if rules.is_answered(mark.seen_by(copy), half) and not half.was_proven:
+                self._save(self._note._replace(was_proven=True))
+                half = half._replace(was_proven=True)
             if value := rules.next_mark(mark.seen_by(copy), half, is_working=is_working):
                 mark = marks.write(session, mark, value, copy)
-                which = "both copies are" if value is Current.BOTH else "only this copy is"
-                logger.info("%s: %s current", self.resource.name, which)
+                self._has_asked = value is Current.QUESTIONED
+                logger.info("%s: %s", self.resource.name, marks.REASONS[value])
             is_same = mark.node == self.view.only_copy_on
             since_at = self.view.since_at if is_same else marks.since(session, mark)
         current = mark.seen_by(copy)

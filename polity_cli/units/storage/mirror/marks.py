@@ -21,8 +21,11 @@ from polity_cli.units.storage.mirror.rules import Current
 _BOTH = "(both)"
 _BY_RULE = b"\xa7mir"
 _BY_PERSON = b"\xa7los"
-_REASONS = {
+_AS_QUESTION = b"\xa7ask"
+_PREFIXES = {Current.ACCEPTED: _BY_PERSON, Current.QUESTIONED: _AS_QUESTION}
+REASONS = {
     Current.BOTH: "both copies are current",
+    Current.QUESTIONED: "the secondary has caught up",
     Current.OWN: "the other copy falls behind",
     Current.ACCEPTED: "a person has accepted the loss",
 }
@@ -45,7 +48,7 @@ class Mark(NamedTuple):
 
     @property
     def is_known(self) -> bool:
-        return self.tenure.claim.startswith((_BY_RULE, _BY_PERSON))
+        return self.tenure.claim.startswith((_BY_RULE, _BY_PERSON, _AS_QUESTION))
 
     @property
     def node(self) -> str:
@@ -56,7 +59,7 @@ class Mark(NamedTuple):
         if not self.is_known:
             return Current.UNKNOWN
         if self.tenure.holder == _BOTH:
-            return Current.BOTH
+            return Current.QUESTIONED if self.tenure.claim.startswith(_AS_QUESTION) else Current.BOTH
         if self.tenure.holder != copy.holder:
             return Current.OTHER
         return Current.ACCEPTED if self.tenure.claim.startswith(_BY_PERSON) else Current.OWN
@@ -70,9 +73,9 @@ def read(session: Session, resource: str) -> Mark:
 
 def write(session: Session, mark: Mark, value: Current, copy: Copy) -> Mark:
     """Begin a new term, if the mark still has the one that was read. Raises PolityError otherwise."""
-    holder = _BOTH if value is Current.BOTH else copy.holder
-    prefix = _BY_PERSON if value is Current.ACCEPTED else _BY_RULE
-    reason = _REASONS[value]
+    holder = _BOTH if value in (Current.BOTH, Current.QUESTIONED) else copy.holder
+    prefix = _PREFIXES.get(value, _BY_RULE)
+    reason = REASONS[value]
     deadline = Deadline(QUERY_TIMEOUT_S)
     with session.changing_work_locks():
         if mark.tenure.is_vacant:

@@ -69,13 +69,6 @@ class Resource(NamedTuple):
         handler = _HANDLER.fullmatch(self.options.get("fence-peer", ""))
         return handler is not None and shutil.which(handler[1], path=SYSTEM_PATH) is not None
 
-    @property
-    def time_out_s(self) -> float:
-        """How long DRBD may show a link that is dead. It skips the ping of an interval that had any data."""
-        interval_s = int(self.options.get("ping-int", 10))
-        answer_s = int(self.options.get("ping-timeout", 5)) / 10
-        return 2 * interval_s + answer_s
-
     def is_at(self, device: str) -> bool:
         own = (f"/dev/drbd{self.minor}", self.options["device"].split()[0])
         return device in own or f"{device}/".startswith(f"/dev/drbd/by-res/{self.name}/")

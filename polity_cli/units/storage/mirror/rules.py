@@ -15,6 +15,8 @@ class Current(Enum):
     """Which copies have all confirmed writes, as the mark tells one half."""
 
     BOTH = auto()
+    QUESTIONED = auto()
+    """Like BOTH, and the secondary waits for the primary to confirm that."""
     OWN = auto()
     OTHER = auto()
     ACCEPTED = auto()
@@ -55,10 +57,9 @@ class Half(NamedTuple):
     synced_percent: int = 0
     """The progress of a resync."""
     was_proven: bool = False
-    """Whether the supervisor has seen `is_proven` last, and the disk has been up to date ever since.
-
-    `needs_time_out` says for how long it must last.
-    """
+    """Whether the supervisor has had a proof of `is_proven`, and the disk has been up to date ever since."""
+    has_asked: bool = False
+    """Whether it has written QUESTIONED, and the disk has been up to date ever since."""
 
     @property
     def is_connected(self) -> bool:
@@ -93,13 +94,18 @@ class Half(NamedTuple):
         return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
 
 
-def needs_time_out(half: Half) -> bool:
-    """Return whether a proof counts only once the link has outlasted DRBD's time-out.
+def needs_answer(half: Half) -> bool:
+    """Return whether only the primary can prove this copy, by an answer in the mark.
 
     The last packet of a resync can be lost. The primary then takes this copy for incomplete, and freezes
-    nothing when it loses the link. Without a quorum, it cannot say so in the mark either.
+    nothing when it loses the link. Without a quorum, it cannot take the mark either.
     """
     return half.is_peer_primary and not half.was_proven
+
+
+def is_answered(current: Current, half: Half) -> bool:
+    """Return whether the other half has seen this copy up to date, after this half has."""
+    return half.has_asked and current is Current.BOTH
 
 
 def may_work_alone(current: Current, half: Half) -> bool:
@@ -108,7 +114,7 @@ def may_work_alone(current: Current, half: Half) -> bool:
     A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
     disk returns as Consistent, as any disk does after a boot. So that state is never enough.
     """
-    return half.is_proven and current in (Current.BOTH, Current.OWN, Current.ACCEPTED)
+    return half.is_proven and current not in (Current.OTHER, Current.UNKNOWN)
 
 
 def may_promote(current: Current, half: Half) -> bool:
@@ -135,7 +141,9 @@ def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | No
     if half.is_in_sync or (serves and half.is_peer_up_to_date):
         if current is Current.ACCEPTED:  # a release must not overtake a promotion by force
             return Current.OWN
-        return None if current is Current.BOTH else Current.BOTH
+        if current in (Current.OWN, Current.UNKNOWN) or (current is Current.QUESTIONED and half.is_primary):
+            return Current.BOTH
+        return Current.QUESTIONED if needs_answer(half) and not half.has_asked else None
     # No handler is called if the other disk fails, or if the secondary leaves in order.
     gets_writes = (serves and not half.is_frozen) or half.is_peer_primary
     if half.is_up_to_date and gets_writes and current is not Current.OWN:
