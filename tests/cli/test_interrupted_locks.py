@@ -1,6 +1,8 @@
-"""A signal's exception can leave a lock of `threading` unacquired, whose release then fails."""
+"""A signal's exception can hit a destructor, or leave a lock unacquired, whose release then fails."""
 
 import signal
+import subprocess
+import sys
 import threading
 
 import click
@@ -27,3 +29,26 @@ def test_the_command_ends_as_interrupted():
 def test_another_cause_is_still_a_bug():
     with pytest.raises(RuntimeError, match="un-acquired lock"):
         _fail_while_waiting(KeyError)
+
+
+_CTRL_C_IN_A_DESTRUCTOR = """
+import signal, time
+from polity_cli.cli import main
+
+class Child:
+    def __del__(self):
+        signal.raise_signal(signal.SIGINT)
+
+def command(**_):
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    Child()
+    time.sleep(20)
+
+main.cli.main = command
+main.main()
+"""
+
+
+def test_ctrl_c_within_a_destructor_ends_the_command():
+    done = subprocess.run([sys.executable, "-c", _CTRL_C_IN_A_DESTRUCTOR], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (130, "polity: interrupted\n")

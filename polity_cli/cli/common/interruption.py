@@ -6,13 +6,17 @@ first, so that the command can report whether the outcome is known.
 
 import os
 import signal
+import sys
 from collections.abc import Callable
+from functools import partial
 
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.stop import Stop
 
 _GRACE_S = 2.0
 """An interrupted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
+_AFTER_DESTRUCTOR_S = 0.01
+"""Long enough to leave the destructor. An exception that hits another one returns once more."""
 
 
 class Interrupted(BaseException):
@@ -97,6 +101,24 @@ class Interruption(Stop):
         self._ignores_signals = False
         if self._on_slow is not None:
             self._on_slow()
+
+
+def keep_interruptions() -> None:
+    """Raise a signal's exception again if it has hit a destructor, where Python would print and drop it."""
+    usual_hook = sys.unraisablehook
+
+    def hook(unraisable: "sys.UnraisableHookArgs") -> None:
+        if not issubclass(unraisable.exc_type, KeyboardInterrupt | Interrupted):
+            usual_hook(unraisable)
+            return
+        signal.signal(signal.SIGALRM, partial(_raise, unraisable.exc_type))
+        signal.setitimer(signal.ITIMER_REAL, _AFTER_DESTRUCTOR_S)
+
+    sys.unraisablehook = hook
+
+
+def _raise(kind: type[BaseException], *_: object) -> None:
+    raise kind
 
 
 def stop_timer() -> None:
