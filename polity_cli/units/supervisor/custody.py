@@ -37,6 +37,7 @@ class Custody:
         self._is_owed = False
         self._kept_name: str | None = None
         """Of a lock that is still pinned to this node, although its work is gone."""
+        self._lacks_polity = False
         self._pin_seen_s: dict[int, float] = {}
         """When the latest pin became known here, by its term."""
         self._news = ""
@@ -62,6 +63,7 @@ class Custody:
             lapses=self._node.fence.lapses,
             is_owed=self._is_owed,
             is_kept_for_pin=self._kept_name is not None,
+            lacks_polity=self._lacks_polity,
             news=self._news,
             failures=self._failures,
         )
@@ -79,7 +81,7 @@ class Custody:
         self.renewals.confirmer.start()
 
     def check_may_stand(self, session: Session, seat: str) -> None:
-        """Raise Busy if a pin keeps this node from the seat. Any thread may call this."""
+        """Raise Busy if a pin or an earlier lock keeps this node from the seat. Any thread may call this."""
         name = lock_of(seat)
         if self._kept_name not in (None, name):
             raise Busy(f"another seat is pinned to {session.node}")
@@ -87,6 +89,8 @@ class Custody:
             lock = session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S))
             if lock.is_pinned and lock.holder != session.node:
                 raise Busy(f"{seat} is pinned to {lock.holder}")
+            if self._lacks_polity:
+                raise Busy(f"{session.node} must first free its work locks")
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
         """Pin the lock to this node, for the run that stands by. Raises Busy, and other errors of polity."""
@@ -139,6 +143,7 @@ class Custody:
                 self._news = why
                 self._node.waker.wake()
 
+        self._lacks_polity = False
         self.use_fence(self._node.fence, timeout_s)
         self._owe()
         self._kept_name = None
@@ -223,6 +228,22 @@ class Custody:
 
         return Task(has_ended, on_result)
 
+    def awaiting_polity(self) -> Task:
+        """Wait until there are voters to ask. They may know a lock that this node had before."""
+
+        def is_found(stop: Stop) -> bool:
+            while not stop.wait(RETRY_S):
+                with suppress(PolityError), self._node.client.session(stop, QUERY_TIMEOUT_S) as session:
+                    session.tenure_of(lock_of(self._node.job.role), deadline=Deadline(QUERY_TIMEOUT_S))
+                    return True
+            return False
+
+        def on_result(is_found: bool) -> None:
+            if is_found and self._lacks_polity and not self._is_owed:
+                self._owe()
+
+        return Task(is_found, on_result)
+
     def _last_words(self, usual: str) -> str:
         return reasons.WORK_KILLED if self.has_killed else usual
 
@@ -236,8 +257,6 @@ class Custody:
             self._double_mounts.conclude(lock)
             try:
                 return give_back()
-            except NotFounded:
-                return None
             except PolityError as error:
                 return error
 
@@ -247,6 +266,9 @@ class Custody:
         return Task(attempt, self._on_given_back)
 
     def _on_given_back(self, result: str | PolityError | None) -> None:
+        self._lacks_polity = isinstance(result, NotFounded)
+        if isinstance(result, NotFounded):  # no reason to wait, because standing by may found the polity
+            result = None
         if isinstance(result, PolityError):
             self._news = str(result)
             self._failures += 1

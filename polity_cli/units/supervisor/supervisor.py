@@ -235,6 +235,8 @@ class Supervisor:
                 return custody.freeing(self._publisher.withdraw_earlier_note)
             case Errand.RELEASE_ROLE:
                 return role.releasing(ended, to_pause=ended == FOR_PAUSE)
+            case Errand.AWAIT_POLITY:
+                return custody.awaiting_polity()
             case Errand.AWAIT_UNPIN:
                 return custody.awaiting_unpin()
             case unknown:

@@ -83,6 +83,7 @@ class Errand(Enum):
     FREE_LOCKS = auto()
     RELEASE_ROLE = auto()
     AWAIT_UNPIN = auto()
+    AWAIT_POLITY = auto()
 
 
 class Timers(NamedTuple):

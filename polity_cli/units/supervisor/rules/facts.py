@@ -56,6 +56,8 @@ class LockFacts(NamedTuple):
     """Whether this node may have a lock that it must give back once no member is here."""
     is_kept_for_pin: bool
     """Whether a lock is still pinned to this node, although its work is gone."""
+    lacks_polity: bool
+    """Whether no polity was known when the locks were to be freed, as after the loss of the ledger."""
     news: str
     """Why the lock was not yet taken, or not yet given back."""
     failures: int

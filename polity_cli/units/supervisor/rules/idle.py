@@ -112,8 +112,10 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def _patrolling(state: RuleState, facts: Facts, showing: Showing) -> Decision:
-    errands = (Errand.AWAIT_UNPIN,) if facts.lock.is_kept_for_pin else ()
-    return Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL), errands)
+    decision = Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL))
+    if facts.lock.lacks_polity:
+        return decision.with_errand(Errand.AWAIT_POLITY)
+    return decision.with_errand(Errand.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
 
 
 def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
@@ -127,7 +129,7 @@ def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
 
 
 def _why_clear(facts: Facts) -> str:
-    return "the pin of its work lock has ended" if facts.lock.is_owed else facts.stray
+    return "it may have a work lock to free" if facts.lock.is_owed else facts.stray
 
 
 def _why_withdraw(facts: Facts) -> str:
