@@ -232,13 +232,15 @@ def page_metrics_and_messages(trial: Mirror) -> None:
 
 def nfs_through_own_address(trial: Mirror) -> None:
     """The client still reaches the deposed holder, whose kernel must not confirm the frozen write."""
-    add = f"{recipe_pages.commands(trial.page, 'Set it up')[-1]} --lease {trial.lease_s} --timeout 200"
-    client = trial.standby
+    add = recipe_pages.commands(trial.page, "Set it up")[-1].replace(" --ip", " nfs-server --ip")
+    export = f"echo '{_DATA}/files *(rw,sync,no_subtree_check,fsid=0)' >/etc/exports"
     trial.holder.do(f"install -d -o nobody {_DATA}/files")
-    for machine in (trial.holder, trial.standby):
-        machine.do(f"echo '{_DATA}/files *(rw,sync,no_subtree_check,fsid=0)' >/etc/exports")
-        machine.do(add.replace(" --ip", " nfs-server --ip"))
-    trial.holder.do("until systemctl is-active nfs-server; do sleep 2; done")
+    trial.site.polity("pause db --timeout 200")
+    trial.site.on_both(lambda machine: machine.do(f"{export}; {add} --lease {trial.lease_s} --timeout 200"))
+    trial.site.polity("resume db")
+    trial.settle()
+    client = trial.standby
+    trial.holder.do("systemctl is-active nfs-server")
     client.write("writer.py", nfs.WRITER.encode())
     own_address = image.address(1, trial.holder.number)
     client.do(f"mount -t nfs4 {own_address}:/ /mnt; {nfs.START_WRITER}")
@@ -249,9 +251,6 @@ def nfs_through_own_address(trial: Mirror) -> None:
     lost = set(synced) - set(client.do(f"tr -d ' \\0' <{_DATA}/files/orders").split())
     assert not lost, f"{len(lost)} of {len(synced)} synced writes are lost"
     trial.report(f"none of {len(synced)} synced writes lost")
-    trial.holder.mend_cable()
-    for machine in (trial.holder, trial.standby):
-        machine.do(f"{add} --drop nfs-server; sync")
 
 
 def death_during_resync(trial: Mirror) -> None:
@@ -332,7 +331,6 @@ EVENTS = {
         isolated_holder,
         stuck_holder,
         page_metrics_and_messages,
-        nfs_through_own_address,
         holder_loses_disk,
         standby_loses_disk,
         death_during_resync,
@@ -341,5 +339,6 @@ EVENTS = {
         accepted_loss,
         new_server,
         wrong_settings,
+        nfs_through_own_address,  # it changes the line
     )
 }
