@@ -204,7 +204,8 @@ class View(NamedTuple):
         return self.row(role).get("holders", [])
 
     def holds_idly(self, node: str, role: str) -> bool:
-        return node in self.holders(role) and not self.machines[node].runs(role)
+        """A node works for one seat at most, even if it was forced to take both."""
+        return self.holders(role).count(node) > self.machines[node].runs(role)
 
     def is_stranded(self, role: str) -> bool:
         return any((node, role) in self.stranded and self.holds_idly(node, role) for node in NODES)
