@@ -175,7 +175,7 @@ def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) ->
     (check,) = re.findall(r"`(--health-cmd .*)`", text(PAGE))
     for host in site.hosts:
         # The hosts' server speaks no HTTP.
-        host.install("/usr/local/bin/curl", "#!/bin/sh\nsocat -uT2 TCP:$3:80 - | grep .\n", mode=0o755)
+        host.install("/usr/local/bin/curl", "#!/bin/sh\nsocat -u -T 2 TCP:$3:80 - | grep .\n", mode=0o755)
         host.do(f"{ADD} {check}")
     with fault(site, witness) as holder:
         holder.do("systemctl kill --signal=STOP name")

@@ -17,6 +17,7 @@ def test_a_majority_decides_after_random_outages(site_of, size, way):
     story.round()
 
 
+@pytest.mark.alone
 def test_nodes_with_only_the_hook_meet_without_the_first_node_and_after_a_long_cut(site_of):
     site = site_of(3)
     rejoining.set_up(site, "at once", "--hook")
