@@ -90,7 +90,7 @@ def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
     checkout.commit("CONTRIBUTING.md")
     assert checkout.release() == (0, ["check", "package"])
     checkout.commit("tests/machines/san.py")
-    assert checkout.release() == (0, ["check", "san", "multipath", "layers", "package"])
+    assert checkout.release() == (0, ["check", "san", "san-upkeep", "multipath", "layers", "package"])
     checkout.commit("polity_cli/new.py")
     assert checkout.release() == (0, steps)
 

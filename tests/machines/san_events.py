@@ -100,6 +100,7 @@ def lost_session(trial: SAN) -> None:
     trial.wait(lambda: "LOGGED_IN" not in trial.holder.do("cat /sys/class/iscsi_session/*/state"), "the loss")
     trial.holder.mend_cable(PATHS[0])
     trial.client.wait_for_commits()
+    trial.site.polity(f"clear {trial.role}")  # a restart on the read-only mount leaves the node unfit
 
 
 def unfit_standby(trial: SAN) -> None:
