@@ -44,6 +44,10 @@ class Frontend:
         """Show what the run waits for at this moment."""
         self.log().debug("waiting: %s", reworded(text))
 
+    def advise(self, text: str) -> None:
+        """Say what the user should know, although it keeps the run from nothing."""
+        self.report(text)
+
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         """Report why the run waits or has failed. An urgent report needs a person's attention."""
         message = f"{reworded(text)}; {reworded(hint)}" if hint else reworded(text)

@@ -584,7 +584,7 @@ class Waiter:
     def _note_once(self, topic: str, text: str) -> None:
         if text and topic not in self._notes:
             self._notes.add(topic)
-            self._frontend.report(text)
+            self._frontend.advise(text)
 
     def _check_limit(self) -> None:
         """Raise the reason of the wait if the job has waited as long as it may."""

@@ -59,6 +59,10 @@ class TieRun(Frontend, RunWork):
         if disk_pins.is_request(given):
             self._custody.pin_on_request(session, seat, given)
 
+    def advise(self, text: str) -> None:
+        """Only log it, because `polity service add` takes news for a sign that the node stands by."""
+        logger.info("%s", text)
+
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         logger.log(WARNING if is_urgent else INFO, "%s%s", text, hint and f"; {hint}")
         self.news = text
