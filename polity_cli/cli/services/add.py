@@ -157,7 +157,7 @@ def _carry_out(
         if plan.running or plan.cause:
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
-        known = rivals.members_so_far(tie, definition.role)
+        known = rivals.members_so_far(tie)
         had_disk_fence = tie.definition().fence == Fence.DISK
         install.add(tie, definition, changes, plan)
         if definition.fence != Fence.DISK:

@@ -29,7 +29,7 @@ def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline
     role = session.name_of(definition.role, deadline=deadline)
     use = uses.read(session, role, deadline)
     reports = read_reports(session)
-    known = members_so_far(tie, definition.role)
+    known = members_so_far(tie) if tie.definition().role == definition.role else set()
     if not known:
         check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
     reports.pop(session.node, None)  # its files say more, and `choose_tie` has read them
@@ -87,11 +87,11 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
     return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
 
 
-def members_so_far(tie: Tie, role: str) -> set[str]:
-    before = tie.definition()
-    if not tie.command() or before.role != role:
+def members_so_far(tie: Tie) -> set[str]:
+    """Return the members of the tie's present line. Other nodes see them in this node's report."""
+    if not tie.command():
         return set()
-    return {member.partition("/")[0] for member in before.members}
+    return {member.partition("/")[0] for member in tie.definition().members}
 
 
 def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
