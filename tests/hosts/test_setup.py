@@ -81,6 +81,7 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
 
 
+@pytest.mark.alone
 @pytest.mark.release
 def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote(new_site):
     site = new_site()
