@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,8 +14,8 @@ from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup import disk_fence
-from polity_cli.units.setup.mirrors import check_name, check_new_half
-from polity_cli.units.storage import devices
+from polity_cli.units.setup.mirrors import check_name, check_new_half, forget_former
+from polity_cli.units.storage import devices, registry
 from polity_cli.units.storage.mirror import drbd, handler, marks
 from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 from polity_cli.units.storage.mirror.storage import MirrorStorage
@@ -109,6 +110,24 @@ def test_a_proof_ends_with_the_tie(texts, monkeypatch, tmp_path):
     handler.Note("r0", 0, "A", "db", was_proven=True).save()
     disk_fence.leave(None, Definition("db", ("srv.mount",), fence="disk"), had_fence=True)
     assert handler.Note.load("r0") == handler.Note("r0", 0, "A", "db", was_proven=False)
+
+
+@pytest.mark.parametrize(("mounts", "stays"), [(("opt.mount",), False), (("srv.mount", "opt.mount"), True)])
+def test_a_proof_ends_when_its_mount_leaves_the_line(texts, monkeypatch, tmp_path, mounts, stays):
+    monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(registry, "storage_of", lambda line: mirror() if "srv.mount" in line.mounts else None)
+    handler.Note("r0", 0, "A", "db", was_proven=True).save()
+    forget_former(Definition("db", ("srv.mount",), fence="disk"), Definition("db", mounts, fence="disk"))
+    assert handler.was_proven("r0") == stays
+
+
+def test_the_last_removal_warns_of_frozen_writes(texts, monkeypatch, tmp_path):
+    monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(disk_fence, "storage_of", lambda _: mirror())
+    monkeypatch.setattr(disk_fence, "session_for", nullcontext)
+    monkeypatch.setattr(disk_fence, "_why_keep", lambda *_: "")
+    news = disk_fence.leave(None, Definition("db", ("srv.mount",), fence="disk"), had_fence=True)
+    assert "may freeze its writes when the link fails: DRBD still asks polity" in news
 
 
 def test_a_primary_without_its_peer_is_not_adopted(texts):

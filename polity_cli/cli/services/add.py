@@ -32,7 +32,7 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.setup import admission, disk_fence, health_trial, install, rivals, uninstall
+from polity_cli.units.setup import admission, disk_fence, health_trial, install, mirrors, rivals, uninstall
 from polity_cli.units.setup.outcome import AddOutcome, await_outcome
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.plan import TiePlan, Way, plan_for
@@ -158,10 +158,11 @@ def _carry_out(
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
         known = rivals.members_so_far(tie)
-        had_disk_fence = tie.definition().fence == Fence.DISK
+        before = tie.definition()
         install.add(tie, definition, changes, plan)
+        mirrors.forget_former(before, definition)
         if definition.fence != Fence.DISK:
-            _leave_disk_fence(line, definition, had_fence=had_disk_fence)
+            _leave_disk_fence(line, definition, had_fence=before.fence == Fence.DISK)
     deadline = Deadline(invocation.options.timeout)
     outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
     if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):

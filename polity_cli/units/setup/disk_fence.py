@@ -61,7 +61,7 @@ def leave(line: Line, definition: Definition, *, had_fence: bool) -> str:
                 return f"{disk} stays fenced, and may refuse this node: {why}"
             storage.unfence(session)
     except (PolityError, OSError) as error:
-        return f"{disk} may still refuse writes: {error}. {_BY_HAND}"
+        return f"{disk} {storage.left_over_risk}: {error}. {_BY_HAND}"
     return f"{disk} is fenced no longer, because no node has --fence disk for it."
 
 

@@ -1,6 +1,7 @@
 """What the commands do for a mirrored disk: admit a half, and accept a loss."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.client.reports import read_reports
@@ -26,6 +27,16 @@ def resource_of(definition: Definition) -> Resource | None:
     """Return the resource that a line guards with --fence disk, if there is one. Raises Unfit."""
     storage = registry.storage_of(definition) if definition.fence == Fence.DISK else None
     return storage.resource() if isinstance(storage, MirrorStorage) else None
+
+
+def forget_former(before: Definition, after: Definition) -> None:
+    """Drop the proof of a resource whose mounts have left a line: nothing will notice if it falls behind."""
+    if before.mounts == after.mounts:
+        return
+    with suppress(Unfit, OSError):  # a resource that was taken apart cannot be found
+        former = resource_of(before)
+        if former is not None and former != resource_of(after):
+            handler.forget_proof(former.name)
 
 
 def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkReport]]) -> None:

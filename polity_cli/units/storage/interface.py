@@ -43,6 +43,8 @@ class Storage(ABC):
     """Whether a stop waits for `release`, and so for any call that hangs."""
     predicts_failures = False
     """Whether `check_standby` finds what has ended a term, so that this counts as no failed start."""
+    left_over_risk = "may still refuse writes"
+    """What the storage does if the fence stays in force without any tie."""
 
     # For commands and the inspection
 

@@ -40,6 +40,7 @@ class MirrorStorage(Storage):
     patience_s = 3 * _PROMOTION_S
     needs_release = True
     predicts_failures = True
+    left_over_risk = "may freeze its writes when the link fails"
 
     def __init__(self, definition: Definition, mirrored: Sequence[str]) -> None:
         self._definition = definition
