@@ -24,8 +24,11 @@ def test_a_wrong_option_starts_no_step(words):
 
 
 def test_each_event_of_the_emulated_machines_is_in_a_step():
-    words = " ".join(re.findall(r"tests\.machines (.*)", run("scripts/release", "--list"))).split()
-    assert set(catalogue.matching(words)) == set(catalogue.NAMES)
+    listing = run("scripts/release", "--list")
+    events = []
+    for words, part in re.findall(r"tests\.machines ([a-z ]+)(?:--part (\d))?$", listing, re.MULTILINE):
+        events += catalogue.part_of(words.split(), int(part) if part else None)
+    assert sorted(events) == sorted(catalogue.NAMES)
 
 
 class Checkout:
@@ -90,7 +93,7 @@ def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
     checkout.commit("CONTRIBUTING.md")
     assert checkout.release() == (0, ["check", "package"])
     checkout.commit("tests/machines/san.py")
-    assert checkout.release() == (0, ["check", "san", "san-upkeep", "multipath", "layers", "package"])
+    assert checkout.release() == (0, ["check", "san-1", "san-2", "multipath", "layers", "package"])
     checkout.commit("polity_cli/new.py")
     assert checkout.release() == (0, steps)
 

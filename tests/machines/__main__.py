@@ -30,6 +30,7 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("events", nargs="*", metavar="EVENT", help="a name, or one half of it [all]")
+    parser.add_argument("--part", type=int, choices=(1, 2), help="only the earlier or later of these events")
     # Under emulation, PostgreSQL needs about 6 s to stop, and an engine 10 s to stop a container and to say
     # that it is gone. A node without a quorum kills after 0.2 of its lease, and is reset after 0.3.
     parser.add_argument("--lease", type=int, default=60, help="in seconds; half as much again for LVM [60]")
@@ -63,7 +64,7 @@ def main() -> int:
         if given.keep:
             console.serve(given.keep, runner)
         else:
-            try_events(runner, given.events or list(catalogue.NAMES))
+            try_events(runner, catalogue.part_of(given.events or list(catalogue.NAMES), given.part))
     shutil.rmtree(folder)
     return 0
 

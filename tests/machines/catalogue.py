@@ -26,3 +26,12 @@ NAMES = {
 def matching(words: Sequence[str]) -> list[str]:
     """Returns the names that equal a word, or have one as their half."""
     return [name for name in NAMES if {name, *name.split("/")}.intersection(words)]
+
+
+def part_of(words: Sequence[str], part: int | None) -> list[str]:
+    """Returns the first or the second half of the matching names, or without a part all of them."""
+    names = matching(words)
+    if part is None:
+        return names
+    middle = (len(names) + 1) // 2
+    return names[:middle] if part == 1 else names[middle:]
