@@ -98,6 +98,13 @@ def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
     assert checkout.release() == (0, steps)
 
 
+def test_the_records_travel_with_a_commit(checkout, steps, tmp_path):
+    assert checkout.release("check", "prove") == (0, ["check", "prove"])
+    checkout.commit("LICENSE")
+    run("git", "-C", tmp_path, "clean", "-dfx", "--exclude=.venv")
+    assert checkout.release() == (0, [step for step in steps if step not in ("check", "prove")])
+
+
 def test_no_step_runs_on_changes_without_a_commit(checkout, tmp_path):
     (tmp_path / "polity_cli/new.py").touch()
     assert checkout.release("check") == (2, [])
