@@ -13,6 +13,7 @@ pytestmark = pytest.mark.release
 DISK = "etc/serf var/lib/serf var/lib/polity"
 
 
+@pytest.mark.alone
 def test_a_copy_never_acts_as_its_original_and_one_command_makes_it_a_node(new_site):
     site = new_site()
     install_unit(site)

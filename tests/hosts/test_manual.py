@@ -32,7 +32,7 @@ def test_the_tutorial(site_of):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("voter", ["--agent", "--hook"])
+@pytest.mark.parametrize("voter", ["--agent", pytest.param("--hook", marks=pytest.mark.alone)])
 def test_elections_from_a_shell_and_from_a_handler(site_of, voter):
     site = site_of(3)
     script, handler = blocks("elections", "sh")
