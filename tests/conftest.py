@@ -107,6 +107,7 @@ _LONGEST = frozenset(
         "hosts/test_one_connection.py",
         "hosts/test_rejoining.py",
         "hosts/test_service.py",
+        "hosts/test_upgrade.py",
         "cluster/test_run.py",
     )
 )

@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import re
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from tests.hosts.debian import commands
 from tests.hosts.debian import debian as debian
 from tests.hosts.hosts import on_all, wait_for
-from tests.hosts.machine import ROOT, Host, Site
-from tests.hosts.package import run
+from tests.hosts.machine import Host, Site
 from tests.hosts.page import recipe
 from tests.hosts.tutorial import follow_tutorial, steps, type_in
-from tests.support.releases import BEFORE_PINS
 
 _INSTALLS_S = 300
-_VERSION = "dpkg-query --show --showformat '${Version}' polity"
 
 
 def check_serfs_own_error(host: Host) -> None:
@@ -104,38 +100,3 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     left = db3.do("find /etc /usr /var -name '*polity*' -not -path '/var/lib/polity/*'").splitlines()
     assert left == ["/var/lib/polity"]
     assert db3.do("ls /var/lib/polity/*.ledger") == "/var/lib/polity/polity@db3.ledger\n"
-
-
-@pytest.mark.release
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
-def test_the_package_upgrades_the_last_one_while_a_service_runs(debian: Site, tmp_path: Path) -> None:
-    db1, db2, db3 = debian.hosts
-    run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, old := tmp_path / "old")
-    run("git", "-C", old, "checkout", "--quiet", BEFORE_PINS)
-    run(old / "scripts/package", debian.shared / "old")
-    for host in debian.hosts:
-        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=_INSTALLS_S)
-    type_in(debian, steps("README.md", "Set up a cluster"))
-    for host in (db1, db2):
-        host.install("/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
-        host.do("polity service add web")
-    db3.do("polity elect primary")
-    server = db1.property("web", "MainPID")
-    assert server != "0"
-
-    (upgrade,) = commands("docs/upgrading.md", "# Upgrading")
-    (restart,) = commands("docs/upgrading.md", "## From 0.1.0")
-    for host in debian.hosts:
-        before, agent = host.do(_VERSION), host.property("polity", "MainPID")
-        host.do(upgrade, timeout_s=_INSTALLS_S)
-        host.do(f"dpkg --compare-versions {host.do(_VERSION)} gt {before}")
-        assert host.property("polity", "MainPID") not in (agent, "0")
-    wait_for(lambda: "web on db1 is too old" in db3.run("polity status").stdout, 60, "the old holder's name")
-    assert [host.property("web", "MainPID") for host in (db1, db2)] == [server, "0"]
-    assert db1.do("polity who primary") == "db3 holds primary (term 1)\n"
-
-    for host, other in ((db1, db2), (db2, db1)):
-        host.do(restart, timeout_s=120)
-        assert [it.property("web", "ActiveState") for it in (host, other)] == ["inactive", "active"]
-    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a green status")

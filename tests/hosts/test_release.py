@@ -1,4 +1,4 @@
-"""The files of a release work outside the checkout. test_debian.py installs and upgrades Debian's package."""
+"""The files of a release work outside the checkout. test_debian.py installs Debian's package."""
 
 import subprocess
 import sys
