@@ -98,6 +98,17 @@ def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
     assert checkout.release() == (0, steps)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("module", "step"),
+    [("hosts/test_a.py", "hosts-1"), ("hosts/test_z.py", "hosts-2"), ("cluster/test_a.py", "clusters")],
+)
+def test_a_changed_test_repeats_only_the_steps_that_may_run_it(checkout, module, step):
+    checkout.release()
+    checkout.commit(f"tests/{module}")
+    assert checkout.release() == (0, ["check", "alone", step, "package"])
+
+
 def test_the_records_travel_with_a_commit(checkout, steps, tmp_path):
     assert checkout.release("check", "prove") == (0, ["check", "prove"])
     checkout.commit("LICENSE")
