@@ -121,6 +121,7 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
         assert list(map(is_running, pids)) == [False, True]
 
 
+@pytest.mark.alone
 def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_hook(nodes, tmp_path):
     n1, n2, n3 = nodes
     hooks.add_hook(n2)
@@ -164,6 +165,7 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
 
 
 @pytest.mark.release
+@pytest.mark.alone
 def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_voters(cluster):
     n1, n2, _ = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
     lease_s = 20
