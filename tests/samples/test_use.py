@@ -232,6 +232,7 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
     assert len(terms()) == 4
 
 
+@pytest.mark.alone
 def test_the_cron_line_runs_on_one_node_each_minute_and_sends_no_mail(cron: Site) -> None:
     def slots() -> list[str]:
         lines = [line for host in cron.hosts for line in host.read("/var/log/cron-jobs").splitlines()]
