@@ -67,10 +67,13 @@ def generated_line(chance: random.Random) -> str:
     return " ".join([field(0, 59, 0), hour, field(1, 31, 5), field(1, 12, 15), field(0, 7, 5)])
 
 
+FURTHER_SEEDS = [pytest.param(first, marks=pytest.mark.release) for first in range(20, 400, 20)]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 400), marks=pytest.mark.release)])
-def test_generated_lines(seeds: range) -> None:
-    for seed in seeds:
+@pytest.mark.parametrize("first_seed", [0, *FURTHER_SEEDS])
+def test_generated_lines(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + 20):
         chance = random.Random(seed)
         schedule = Schedule(generated_line(chance), chance.choice(ZONES))
         start = ADDED + timedelta(days=chance.randrange(3000))

@@ -267,10 +267,13 @@ def test_one_voter_reads_the_status_and_the_others_ask_only_that_voter():
     assert (world.looks, world.questions) == (1, 16)
 
 
+FURTHER_SEEDS = [pytest.param(first, marks=pytest.mark.release) for first in range(20, 1000, 20)]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [20, pytest.param(1000, marks=pytest.mark.release)])
-def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(seeds):
-    for seed in range(seeds):
+@pytest.mark.parametrize("first_seed", [0, *FURTHER_SEEDS])
+def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(first_seed):
+    for seed in range(first_seed, first_seed + 20):
         world = World(seed, size=5)
         rng, names = world.rng, world.names
         world.skew_s = {name: rng.choice((0, 0, -86_400, 86_400)) for name in names}
