@@ -13,6 +13,7 @@ from typing import NamedTuple
 from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
+from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
 from polity_cli.system.clock import boottime_s
 from tests.netns.block_worker import LEASE_S, ROLE
@@ -111,9 +112,21 @@ class BlocksStorm:
 
     @contextmanager
     def _transfer(self, victim):
-        with self._polity() as polity:
-            polity.run_transfer(ROLE, "n2" if _node_of(victim.worker) == "n1" else "n1", wait=True).result()
+        target = "n2" if _node_of(victim.worker) == "n1" else "n1"
+        wait_for(lambda: self._try_transfer(target), _LIMIT_S, f"Serf to show {target} alive")
         yield
+
+    def _try_transfer(self, target):
+        """Serf lists a suspect as alive, and may still declare it failed after the end of its partition."""
+        try:
+            with self._polity() as polity:
+                polity.run_transfer(ROLE, target, wait=True).result()
+        except BadInput as error:
+            if f"Serf does not show {target} alive" not in str(error):
+                raise
+            self._cluster.wait_converged(timeout_s=_LIMIT_S)
+            return False
+        return True
 
     @contextmanager
     def _kill(self, victim):
