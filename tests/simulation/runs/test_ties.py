@@ -58,6 +58,18 @@ def test_all_that_people_and_faults_do_to_the_members_breaks_no_promise(seed):
     play(draw_members(seed))
 
 
+@pytest.mark.slow
+def test_an_unpin_starts_a_member_whose_stop_began_under_the_pin_and_was_repeated():
+    lines = [line.split(maxsplit=1)[1] for line in play(draw_members(48)).environment.lines]
+    later = lines[lines.index("user 4 on n2: the unpin has succeeded") + 1 :]
+    assert later[:4] == [
+        "n0: a user starts web.service",
+        "n0: a user stops web.service",
+        "n0: web.service is dead",
+        "n0: web.service is running",
+    ]
+
+
 def _at(at_s, deed, unit="web.service"):
     return Incident(at_s, "n0", deed, (unit,))
 

@@ -59,6 +59,8 @@ class MemberJudge:
         self._wanted = set()
         """The services that a person has started under a pin, until they start."""
         self._was_pinned = False
+        self._stopping_since_pin = set()
+        """The end of the pin starts these units. A further stop leaves no trace in systemd's timestamps."""
         self._systemd.call_later(_TICK_S, self._tick)
 
     def on_report(self, report):
@@ -71,6 +73,10 @@ class MemberJudge:
         machine = self._machine
         has_started = unit.starts != self._starts[unit]
         self._starts[unit] = unit.starts
+        if unit.active_state != "deactivating":
+            self._stopping_since_pin.discard(unit)
+        elif self._report.is_pinned:
+            self._stopping_since_pin.add(unit)
         if unit is machine.supervisor:
             self._on_supervisor(unit)
         elif unit in machine.members and is_mount(unit.name):
@@ -223,7 +229,8 @@ class MemberJudge:
         self.may_be_stopped = True
         self._wanted.clear()
         if self._is_working:
-            self._stopped = dict.fromkeys(services, self._awake_s) | self._stopped
+            stopped = [service for service in services if service not in self._stopping_since_pin]
+            self._stopped = dict.fromkeys(stopped, self._awake_s) | self._stopped
 
     def on_start_by_person(self, unit):
         self._started_by_person.add(unit)
