@@ -84,8 +84,8 @@ def test_nothing_is_built_after_a_failure_and_the_next_call_continues_there(chec
 
 def test_a_failure_cancels_an_earlier_pass(checkout, steps):
     assert checkout.release() == (0, steps)
-    assert checkout.release("prove", fails="prove") == (1, ["prove"])
-    assert checkout.release() == (0, ["prove", "package"])
+    assert checkout.release("prove-1", fails="prove") == (1, ["prove-1"])
+    assert checkout.release() == (0, ["prove-1", "package"])
 
 
 def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
@@ -110,10 +110,10 @@ def test_a_changed_test_repeats_only_the_steps_that_may_run_it(checkout, module,
 
 
 def test_the_records_travel_with_a_commit(checkout, steps, tmp_path):
-    assert checkout.release("check", "prove") == (0, ["check", "prove"])
+    assert checkout.release("check", "prove-1") == (0, ["check", "prove-1"])
     checkout.commit("LICENSE")
     run("git", "-C", tmp_path, "clean", "-dfx", "--exclude=.venv")
-    assert checkout.release() == (0, [step for step in steps if step not in ("check", "prove")])
+    assert checkout.release() == (0, [step for step in steps if step not in ("check", "prove-1")])
 
 
 def test_no_step_runs_on_changes_without_a_commit(checkout, tmp_path):

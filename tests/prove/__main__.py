@@ -55,8 +55,38 @@ class Row(NamedTuple):
     is_right: bool
 
 
+def _models(args: argparse.Namespace) -> Iterator[Row]:
+    yield from explorations(full=args.full, jobs=args.jobs)
+    yield from retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs)
+    yield from modelled("D1, D2", "drains", drain_cases, check_drains, args)
+    yield from modelled("T1-T4", "take-over", takeover_cases, check_takeover, args)
+    yield from modelled("B1, B2", "beats", beat_cases, check_beats, args)
+
+
+def _protocol(args: argparse.Namespace) -> Iterator[Row]:
+    if not args.without_bugs:
+        yield from bugs(jobs=args.jobs, brief=args.brief)
+    yield from schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs)
+    yield from schedules(
+        "S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES
+    )
+    yield from scripts(args.scripts)
+
+
+def _work(args: argparse.Namespace) -> Iterator[Row]:
+    yield from beats(args.beats, jobs=args.jobs)
+    yield from tied_work(args.ties, jobs=args.jobs)
+    yield from outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs)
+    yield from evidence(args.green, with_bugs=not args.without_bugs, jobs=args.jobs)
+    yield from drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs)
+
+
+PARTS = {"models": _models, "protocol": _protocol, "work": _work}
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/prove", description=__doc__)
+    parser.add_argument("--part", action="append", choices=PARTS, help="run only this part (default: all)")
     parser.add_argument(
         "--schedules", type=int, default=100_000, help="random schedules (default %(default)s)"
     )
@@ -85,23 +115,8 @@ def main() -> int:
     args = parser.parse_args()
     began = time.monotonic()
     rows: list[Row] = []
-    for part in (
-        explorations(full=args.full, jobs=args.jobs),
-        retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs),
-        modelled("D1, D2", "drains", drain_cases, check_drains, args),
-        modelled("T1-T4", "take-over", takeover_cases, check_takeover, args),
-        modelled("B1, B2", "beats", beat_cases, check_beats, args),
-        iter(()) if args.without_bugs else bugs(jobs=args.jobs, brief=args.brief),
-        schedules("S1-S3, L1: random schedules", args.schedules, jobs=args.jobs),
-        schedules("S1-S3, S5, L1: random reconfigurations", args.changes, jobs=args.jobs, shape=CHANGES),
-        scripts(args.scripts),
-        beats(args.beats, jobs=args.jobs),
-        tied_work(args.ties, jobs=args.jobs),
-        outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs),
-        evidence(args.green, with_bugs=not args.without_bugs, jobs=args.jobs),
-        drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs),
-    ):
-        for row in part:
+    for name in args.part or PARTS:
+        for row in PARTS[name](args):
             print(f"[{time.monotonic() - began:5.0f} s] {row.what}: {row.extent}: {row.result}", flush=True)
             rows.append(row)
     print()
