@@ -106,6 +106,26 @@ def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, mus
 
 
 @pytest.mark.parametrize(
+    ("kind", "key", "code", "status", "must_succeed"),
+    [
+        ("forking", "ExecStop", os.CLD_EXITED, 1, False),
+        ("notify", "ExecStop", os.CLD_DUMPED, 6, False),
+        ("forking", "ExecStop", os.CLD_EXITED, 0, True),
+        ("forking", "ExecStop", os.CLD_EXITED, 143, True),
+        ("forking", "ExecStop", os.CLD_KILLED, 15, True),
+        ("forking", "ExecStopPost", os.CLD_EXITED, 1, True),
+        ("simple", "ExecStop", os.CLD_EXITED, 1, True),
+        ("oneshot", "ExecStop", os.CLD_EXITED, 1, True),
+    ],
+)
+def test_a_crash_during_the_stop_excuses_only_what_needs_the_daemon(kind, key, code, status, must_succeed):
+    state = defaultdict(str, Type=kind, RemainAfterExit="yes", Result="exit-code")
+    state |= {"ExecMainCode": str(code), "ExecMainStatus": str(status)}
+    state[key] = command("ask", "exited ; status=2")
+    assert debt_of(state).must_succeed is must_succeed
+
+
+@pytest.mark.parametrize(
     ("status", "pid", "is_here"),
     [
         ("removing", "0", False),

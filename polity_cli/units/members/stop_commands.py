@@ -6,6 +6,7 @@ half-way, and after a crash of the main process, which may have been a mere clie
 
 import os
 import re
+import signal
 from typing import NamedTuple
 
 from polity_cli.system import files, systemd
@@ -21,6 +22,7 @@ PROPERTIES = (
 )
 _DAEMONS = (ServiceType.FORKING, ServiceType.NOTIFY, ServiceType.NOTIFY_RELOAD, ServiceType.DBUS)
 """With these types, the main process is the work itself."""
+_STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 _NOT_COPIED = re.compile(
     r"Exec(Start|Stop|Condition|Reload).*|Restart.*|Timeout.*|Type|ExitType|RemainAfterExit|PIDFile|Sockets"
     r"|BusName|WatchdogSec|RuntimeMaxSec|SuccessExitStatus|(Failure|StartLimit)Action"
@@ -52,6 +54,9 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
     is_dead = _has_crashed(state) or was_main_killed(state)
     if is_dead and state["Type"] in _DAEMONS:
         return None
+    # ExecStopPost= never finds a daemon, so that is no excuse for it.
+    if keys == ("ExecStop",) and state["Type"] in _DAEMONS and _has_main_failed(state):
+        return Debt(keys, must_succeed=False)
     return Debt(keys, must_succeed=not (is_dead or was_killed or is_sick))
 
 
@@ -67,6 +72,16 @@ def _are_settled(commands: str, container: Container | ComposeCommand | None) ->
 def _has_crashed(state: State) -> bool:
     has_started = time_of(state, "ActiveExit") >= time_of(state, "InactiveExit")
     return not has_started or has_main_ended_first(state)
+
+
+def _has_main_failed(state: State) -> bool:
+    """Return whether the main process has ended with an error, and not just on request."""
+    status = int(state["ExecMainStatus"] or 0)
+    if not status:
+        return False
+    if state["ExecMainCode"] == str(os.CLD_EXITED):
+        return status - 128 not in _STOP_SIGNALS  # shells and Java report a signal like this
+    return status not in _STOP_SIGNALS
 
 
 def helper_of(unit: str) -> str:
