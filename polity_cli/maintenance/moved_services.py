@@ -18,7 +18,7 @@ from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.maintenance.arrival import Arrival
 from polity_cli.maintenance.objections import MUST_STAY_UP
 from polity_cli.maintenance.patience import Obstacle, soon
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -106,7 +106,7 @@ class MovedServices:
         self, tenure: Tenure, log: list[HistoryEntry], drained_at: int
     ) -> list[HistoryEntry]:
         """Return the log since the service has left the node, or nothing if no drain answers for that."""
-        ends = [end for end, run in pairwise(log) if run.holder == self._node]
+        ends = [end for end, run in pairwise(log) if run.holder == self._node and not _was_barred(end)]
         if not ends:
             is_out_of_sight = len(log) == TENURES and log[-1].at >= drained_at
             return log if is_out_of_sight else []
@@ -114,7 +114,8 @@ class MovedServices:
         # The move may be of a drain long ago, but the log's times may be of a wrong clock.
         is_moved = ending_of(end.reason).cause is Cause.DRAINED
         is_owed = is_moved and (tenure.exit_code != 0 or log[0].at >= drained_at)
-        if is_owed or (end.at >= drained_at and _has_failed(end)):
+        # The log has no reason if a rival has completed the proposal.
+        if is_owed or (end.at >= drained_at and (_has_failed(end) or not end.reason)):
             return [entry for entry in log if entry.term >= end.term]
         return []
 
@@ -149,6 +150,11 @@ class MovedServices:
         was_paused = any(entry.holder == PAUSED for entry in log)
         if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
             self._settled.add(seat)
+
+
+def _was_barred(end: HistoryEntry) -> bool:
+    """Return whether a run has won the role, and given it back at once because of a drain or a pause."""
+    return end.reason.startswith(f"{NOT_STARTED}: ")
 
 
 def _has_failed(end: HistoryEntry) -> bool:

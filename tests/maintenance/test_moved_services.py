@@ -1,9 +1,12 @@
-"""Whether a repeated drain may undrain its node for a service that an earlier drain has moved."""
+"""For which services of an earlier drain a repeated one answers, and whether it may undrain its node."""
 
 import pytest
 
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.maintenance.moved_services import MovedServices
+from polity_cli.run.reasons import DRAINED, NOT_STARTED, ended_with
+
+BARRED = f"{NOT_STARTED}: n1 is drained"
 
 
 @pytest.mark.parametrize(("holder", "stays_drained"), [("n2", False), (PAUSED, True)])
@@ -17,3 +20,22 @@ def test_a_pause_is_no_failed_start(simulated, holder, stays_drained):
     services._adopt(session, "db", since_move, {})
     services.fail("db", "no standby has started it")
     assert services.failure.was_settled == stays_drained
+
+
+@pytest.mark.parametrize(
+    ("reasons", "is_owed"),
+    [
+        ([DRAINED, BARRED], True),
+        ([DRAINED, ""], True),
+        ([""], True),
+        ([BARRED], False),
+        ([DRAINED, ended_with(0)], False),
+    ],
+)
+def test_neither_a_brief_win_nor_a_lost_reason_hides_a_move(simulated, reasons, is_owed):
+    session = simulated(3).session("n1")
+    for reason in reasons:
+        session.elect("db")
+        session.recall("db", reason=reason)
+    terms = MovedServices("n1")._terms_since_move(session.tenure_of("db"), session.tenures("db"), 0)
+    assert bool(terms) == is_owed

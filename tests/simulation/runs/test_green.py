@@ -32,6 +32,10 @@ def test_a_drain_still_answers_for_a_service_whose_role_was_back_for_a_moment():
     assert simulate(192).outcomes[0] == "refused"
 
 
+def test_a_repeated_drain_answers_for_a_service_whose_role_was_back_for_a_moment():
+    assert simulate(880).outcomes[0] == "refused"
+
+
 def test_a_drain_gives_up_on_a_start_that_hangs(monkeypatch):
     monkeypatch.setattr(arrival, "LONGEST_START_S", 20)
     monkeypatch.setattr(Holder, "fail", lambda *_: None)
