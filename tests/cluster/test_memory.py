@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevCluster, DevNode
+from polity_cli.devcluster.wait import wait_for
 from tests.cluster.commands import (
     KINDS,
     OK,
@@ -182,6 +183,8 @@ def test_a_ledger_of_another_node_is_refused(cluster: ClusterFactory, voters: st
     original.start()
     copier.start()
     nodes.wait_converged()
+    # Serf is up before the voter is.
+    wait_for(lambda: ids(nodes)["n4"][2], 30, "the voter of n4 to answer")
 
     refused = ask(copier, "who", "leader")
     assert refused.code == UNFIT, refused
