@@ -26,7 +26,7 @@ def test_a_wrong_option_starts_no_step(words):
 def test_each_event_of_the_emulated_machines_is_in_a_step():
     listing = run("scripts/release", "--list")
     events = []
-    for words, part in re.findall(r"tests\.machines ([a-z ]+)(?:--part (\d))?", listing):
+    for words, part in re.findall(r"tests\.machines ([a-z ]+)(?:--part (\d))?$", listing, re.MULTILINE):
         events += catalogue.part_of(words.split(), int(part) if part else None)
     assert sorted(events) == sorted(catalogue.NAMES)
 
