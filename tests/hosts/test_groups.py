@@ -185,16 +185,16 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
 
 def test_a_daemon_that_crashes_during_its_stop_moves_although_its_stop_command_fails(site, add):
     db1, db2, db3 = site.hosts
-    daemon = "(until rm /run/frail.crash 2>/dev/null; do sleep 0.2; done; exit 1) & echo $$! >/run/frail.pid"
-    stop = "touch /run/frail.crash; while kill -0 $$MAINPID; do sleep 0.2; done; exit 2"
+    daemon = "(until rm /run/shaky.crash 2>/dev/null; do sleep 0.2; done; exit 1) & echo $$! >/run/shaky.pid"
+    stop = "touch /run/shaky.crash; while kill -0 $$MAINPID; do sleep 0.2; done; exit 2"
     # As in the unit of Debian's PostgreSQL, the dash hides the daemon's exit code from the unit's result.
     commands = f"ExecStart=-sh -c '{daemon}'\nExecStop=sh -c '{stop}'\n"
-    install(site, "frail.service", f"[Service]\nType=forking\nPIDFile=/run/frail.pid\n{commands}")
-    add("frail")
-    assert running(site, "frail") is db1
-    db3.do("polity transfer frail --to db2")
-    wait_until_standing_by(db1, "frail")
-    assert running(site, "frail") is db2
+    install(site, "shaky.service", f"[Service]\nType=forking\nPIDFile=/run/shaky.pid\n{commands}")
+    add("shaky")
+    assert running(site, "shaky") is db1
+    db3.do("polity transfer shaky --to db2")
+    wait_until_standing_by(db1, "shaky")
+    assert running(site, "shaky") is db2
 
 
 @pytest.mark.release
