@@ -161,7 +161,11 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
                 start_program(node, source)
             wait_for(lambda role=role: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
             with running(n2, role, "--", "true") as successor:
-                assert any("once the earlier one" in line for line in successor.stderr), "it has not waited"
+                said = ""
+                while "once the earlier one" not in said:
+                    line = successor.stderr.readline()
+                    assert line, f"{role} has ended with {successor.wait()} before any wait: {said}"
+                    said += line
 
 
 @pytest.mark.release
