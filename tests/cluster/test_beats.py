@@ -139,33 +139,35 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
 
 
 @pytest.mark.release
-def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path):
-    """The holder's node stands still, and its successors ask only programs that never heard a beat."""
+@pytest.mark.parametrize(
+    ("start_program", "commit"),
+    [(hooks.add_hook, None), (hooks.add_hook, BEFORE_BEATS), (replace_agent, BEFORE_TAKE_OVER)],
+)
+def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, start_program, commit):
+    """The holder's node stands still, and its successor asks only programs that never heard a beat.
+
+    Each program needs a holder of its own, because the bound ends within a minute of the last beat.
+    """
     n1, n2, n3 = nodes
-    programs = [
-        (hooks.add_hook, ROOT),
-        (hooks.add_hook, exported(BEFORE_BEATS, tmp_path)),
-        (replace_agent, exported(BEFORE_TAKE_OVER, tmp_path)),
-    ]
+    source = exported(commit, tmp_path) if commit else ROOT
+    name = f"covered-by-{commit or 'this-version'}"
+    role = f"{name}-0"
     with ExitStack() as stack:
-        stack.enter_context(holds(n1, "covered", len(programs), LEASE_S))
-        wait_for_beats(nodes, *(f"covered-{number}" for number in range(len(programs))))
+        stack.enter_context(holds(n1, name, 1, LEASE_S))
+        wait_for_beats(nodes, role)
         for node in (n2, n3):
             node.kill_voter()
             stack.callback(node.kill_voter)
         n1.pause()
-        for number, (start_program, source) in enumerate(programs):
-            role = f"covered-{number}"
-            for node in (n2, n3):
-                hooks.remove_hook(node)
-                start_program(node, source)
-            wait_for(lambda role=role: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
-            with running(n2, role, "--", "true") as successor:
-                said = ""
-                while "once the earlier one" not in said:
-                    line = successor.stderr.readline()
-                    assert line, f"{role} has ended with {successor.wait()} before any wait: {said}"
-                    said += line
+        for node in (n2, n3):
+            start_program(node, source)
+        wait_for(lambda: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
+        successor = stack.enter_context(running(n2, role, "--", "true"))
+        said = ""
+        while "once the earlier one" not in said:
+            line = successor.stderr.readline()
+            assert line, f"the successor has ended with {successor.wait()} before any wait: {said}"
+            said += line
 
 
 @pytest.mark.release
