@@ -13,6 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
+from polity_cli.watch.outbox import pending_changes
 from tests.cluster.commands import NO_QUORUM, OK, UNFIT, UNKNOWN, VACANT, ask
 from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
 from tests.cluster.watchers import lines, watching
@@ -144,7 +145,8 @@ def went_on(run: subprocess.Popen[str], *, seconds: float) -> None:
 def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path) -> None:
     n1, n2, _ = small.nodes.nodes
     reported, log = tmp_path / "reported", tmp_path / "log"
-    words = ("watch", "watched", "--every", "0.5", "--state", f"{n1.state_dir}/watch")
+    state = f"{n1.state_dir}/watch"
+    words = ("watch", "watched", "--every", "0.5", "--state", state)
     command = f"echo $POLITY_TERM $POLITY_HOLDER >>{reported}"
     with watching(n1, log, *words, "--exec", command) as watch:
         assert ask(n2, "elect", "watched").code == OK
@@ -159,6 +161,8 @@ def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path
         wait_for(lambda: lines(reported) == ["1 n2", "2"], 30, "the change to be delivered")
         # One thread delivers the change while the one that saved it is still disconnecting.
         wait_for(lambda: "polity: changes are saved again" in log.read_text(), 30, "the watcher to report it")
+        # Only the command's exit confirms a delivery. One that TERM interrupts is rightly repeated.
+        wait_for(lambda: pending_changes(state)["exec"] == 0, 30, "the delivery to be confirmed")
         watch.terminate()
         assert watch.wait(30) == 128 + signal.SIGTERM
         assert ask(n2, "elect", "watched").code == OK
