@@ -16,7 +16,15 @@ from tests.hosts.fixtures import Sites
 from tests.hosts.floating import Witness, steady_holder
 from tests.hosts.hosts import on_all, set_up, wait_for
 from tests.hosts.machine import SAMPLES, Host, Site
-from tests.hosts.services import UNITS, active, answer, install, running, signal_polity
+from tests.hosts.services import (
+    UNITS,
+    active,
+    answer,
+    install,
+    running,
+    signal_polity,
+    wait_until_standing_by,
+)
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
@@ -27,6 +35,17 @@ ExecStart=/bin/sh -c 'trap "" TERM; while :; do echo %H $POLITY_TERM >>/run/shar
 Restart=always
 TimeoutStopSec=infinity
 SendSIGKILL=no
+"""
+# Makes `polity service add` miss all that happens before the node stands by.
+LATE_LOOKS = """from pathlib import Path
+from polity_cli.units.setup import outcome, supervisor_state
+
+def look_late(tie):
+    Path("/run/late/used").touch()
+    state = supervisor_state.look_at(tie)
+    return state if state and state.is_idle else None
+
+outcome.look_at = look_late
 """
 BOUND = """EnvironmentFile=/run/polity-service/stubborn/permit
 [Unit]
@@ -220,7 +239,19 @@ def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None
     assert answer(third, f"{add} --health-retries 1")["files"] == [f"{UNITS}/polity-service@{unit[1:-1]}"]
     second.do("touch /run/sick")
     assert running(site, unit, not_on=second) is third
+    wait_until_standing_by(second, shlex.quote(role))
+    assert answer(second, add)["outcome"] == "standing_by", "an earlier term is no failure of this command"
     on_all(site, f"polity service remove {unit}")
+
+
+def test_add_reports_a_start_that_has_failed_before_its_first_look(site: Site) -> None:
+    host = site.hosts[0]
+    install(site, "brief.service", "[Service]\nExecStartPre=false\nExecStart=sleep infinity\n")
+    host.install("/run/late/sitecustomize.py", LATE_LOOKS)
+    done = host.run("PYTHONPATH=/run/late polity service add brief --timeout 60", timeout_s=90)
+    host.do("polity service remove brief; test -e /run/late/used")
+    assert done.returncode == 8, done.stdout
+    assert "does not start" in done.stderr
 
 
 @pytest.mark.release

@@ -164,7 +164,9 @@ def _carry_out(
         if definition.fence != Fence.DISK:
             _leave_disk_fence(line, definition, had_fence=before.fence == Fence.DISK)
     deadline = Deadline(invocation.options.timeout)
-    outcome, text = await_outcome(tie, definition, session.node, deadline, invocation.interruption)
+    outcome, text = await_outcome(
+        tie, definition, session.node, deadline, invocation.interruption, is_fresh=plan.starts_afresh
+    )
     if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too

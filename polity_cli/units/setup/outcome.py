@@ -30,8 +30,13 @@ class AddResult(NamedTuple):
     text: str
 
 
-def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop) -> AddResult:
-    """Wait until the members run, or the node stands by. Raises Unfit if neither will happen."""
+def await_outcome(
+    tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop, *, is_fresh: bool = False
+) -> AddResult:
+    """Wait until the members run, or the node stands by. Raises Unfit if neither will happen.
+
+    If the supervisor `is_fresh`, each term that it has had was an attempt to carry out this command.
+    """
     names = [tie.supervisor, *definition.units]
     subject = f"the group {definition.text}" if len(definition.members) > 1 else definition.text
     tied = f"{subject} is tied to {definition.role}"
@@ -45,9 +50,12 @@ def await_outcome(tie: Tie, definition: Definition, node: str, deadline: Deadlin
                 return AddResult(
                     AddOutcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}"
                 )
+            stands_by = record.mode is Mode.STANDING_BY and record.is_waiting
+            if stands_by and is_fresh and record.has_held:
+                has_held = True  # between two polls
             if (has_held and not supervisor.holds) or not supervisor.is_active:
                 raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
-            if record.mode is Mode.STANDING_BY and record.is_waiting:
+            if stands_by:
                 return AddResult(AddOutcome.STANDING_BY, f"{node} is {record.text}")
             if record.mode is Mode.STOPPED and definition.services:
                 start = shell_line(["systemctl", "start", definition.services[-1]])

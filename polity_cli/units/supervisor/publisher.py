@@ -64,7 +64,7 @@ class StatusPublisher:
         if fields != self._fields:
             self._fields = fields
             self.reporter.describe(**fields)
-        record = _record_of(decision, facts)
+        record = _record_of(decision, facts, self._record)
         if record != self._record:
             self._record = record
             self._node.control.publish(record)
@@ -179,10 +179,11 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     return fields
 
 
-def _record_of(decision: Decision, facts: Facts) -> Record:
+def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
     mode = decision.state.mode
     seat = facts.role.lease.seat if facts.role.lease else 1
-    record = Record(mode, decision.showing.text, seat, facts.role.is_waiting)
+    has_held = mode in _AT_WORK or (last is not None and last.has_held)
+    record = Record(mode, decision.showing.text, seat, facts.role.is_waiting, has_held=has_held)
     if mode is Mode.BLOCKED:
         return record._replace(left=facts.members.stop.left, is_unchecked=facts.members.stop.is_unchecked)
     return record

@@ -47,6 +47,8 @@ class Record(NamedTuple):
     """What a blocked stop has left."""
     is_unchecked: bool = False
     """Whether `left` only says that something does not answer."""
+    has_held: bool = False
+    """Whether this program has ever been at work. A term can begin and end between two questions."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()
