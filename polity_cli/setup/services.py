@@ -33,8 +33,6 @@ class Steps(NamedTuple):
     serf: list[Command]
     agent: list[Command]
     by_hand: list[str]
-    reloads_agent: bool = False
-    """Whether the settings are newer than the agent. It may have read them, so this is no change."""
 
 
 def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) -> Steps:
@@ -59,24 +57,15 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
     elif agent is not None and not steps.by_hand:
         # A leased command survives a restart of Serf or of the agent, but not of both at once.
         steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
+        # So an interrupted run may have written the settings below a running agent.
+        is_outdated |= processes.predates(agent.pid, machine.paths.config)
         if is_outdated or needs_start or not agent.pid:
             steps.agent.append(("restart", AGENT_UNIT))
-        elif processes.predates(agent.pid, machine.paths.config):
-            # An interrupted run may have written the settings below a running agent.
-            return steps._replace(reloads_agent=True)
     elif not is_agent_up(changes.settings, node.name):
         steps.by_hand.append("polity agent")
     elif is_outdated:
         steps.by_hand.append("polity agent   # in place of the running agent")
     return steps
-
-
-def reload_agent() -> None:
-    """Put the agent's settings into force, if need be by a restart. Raises Unfit."""
-    try:
-        systemd.systemctl("reload", AGENT_UNIT)
-    except Unfit:
-        systemd.systemctl("restart", AGENT_UNIT)
 
 
 def _silencing(machine: LocalMachine) -> Iterator[Command]:

@@ -12,7 +12,7 @@ from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.readiness import NodeReadiness, Standing
 from polity_cli.setup.scout import scout_name
-from polity_cli.setup.services import Steps, reload_agent
+from polity_cli.setup.services import Steps
 from polity_cli.system.systemd import systemctl
 from polity_cli.transport.endpoint import tag_name
 
@@ -39,8 +39,6 @@ def start_node(
         finally:
             for words in steps.agent:
                 systemctl(*words)
-            if steps.reloads_agent:
-                reload_agent()
         if node.votes:
             ready.await_voter(serf)
         standing = ready.await_polity()

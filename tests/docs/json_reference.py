@@ -52,7 +52,7 @@ _SETUP = (
     Key("node", "text"),
     Key("address", "text", "the node's address and port"),
     Key("files", "[text]"),
-    _more("commands", "[text]", "the calls of `systemctl`, except for a reload of the agent"),
+    _more("commands", "[text]", "the calls of `systemctl`"),
     _more("by_hand", "[text]", "what you must start"),
     _HINT,
 )

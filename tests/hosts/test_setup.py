@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.hosts.hosts import KEY, install_unit, set_up, wait_for
+from tests.hosts.hosts import KEY, install_unit, wait_for
 from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
@@ -183,26 +183,3 @@ def test_two_nodes_of_one_name_do_not_both_join(new_site):
     with ThreadPoolExecutor() as pool:
         done = list(pool.map(lambda host: host.run(f"{JOIN} --name twin", timeout_s=90), site.hosts[1:]))
     assert any("name twin is taken" in each.stderr for each in done), done
-
-
-@pytest.mark.release
-def test_a_second_run_puts_an_edited_file_into_force_without_a_restart(new_site):
-    site = new_site()
-    set_up(site)
-    db1 = site.hosts[0]
-    db1.do("polity init --http", timeout_s=90)
-    agent = db1.property("polity", "MainPID")
-    db1.do("cp /etc/polity/polity.toml /run/with-http; : >/etc/polity/polity.toml; systemctl reload polity")
-    assert answer(db1, "polity init")["commands"] == []
-    assert ":7380" not in db1.do("ss -ltn")
-
-    db1.do("cp /run/with-http /etc/polity/polity.toml")  # as an interrupted run leaves it
-    assert "would reload" in db1.do("polity init --dry-run")
-    answer(db1, "polity init")
-    assert ":7380" in db1.do("ss -ltn")
-    assert db1.property("polity", "MainPID") == agent
-
-    db1.install("/etc/systemd/system/polity.service.d/old.conf", "[Service]\nExecReload=\n")
-    db1.do("systemctl daemon-reload; : >/etc/polity/polity.toml")
-    answer(db1, "polity init")
-    assert ":7380" not in db1.do("ss -ltn"), "an agent that cannot reload must restart"

@@ -118,8 +118,6 @@ def set_up(
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
         lines += [f"would write {path}" for path in precedence_units.missing()]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
-        if steps.reloads_agent:
-            lines.append("would reload the agent, in case it has not read its latest settings")
         lines += [f"would leave to you: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
