@@ -3,18 +3,21 @@
 from collections import Counter, defaultdict
 from collections.abc import Collection
 
+from polity_cli.client.queues import complete_places, reported_standbys
 from polity_cli.client.reports import alive_nodes, read_reports, why_not_take_over
 from polity_cli.client.seats import role_of_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.consensus.names import known_as
+from polity_cli.consensus.places import RoleQueue
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.consensus.uses import uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance.balance import Move, SeatOptions
 from polity_cli.maintenance.patience import soon
 from polity_cli.run.spread import priority_of, services_in
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import LONGEST_START_S, STEADY_S, NodeReport, Phase, WorkReport
 
@@ -39,6 +42,7 @@ class Layout:
         self._known = [member.name for member in session.members()]
         self._alive = set(alive_nodes(session))
         self._reports = read_reports(session, fresh_s=ANSWER_S)
+        self._reported_standbys = reported_standbys(self._reports, self._drained)
         self.roles = self._seats_by_role()
         """The held seats of each service."""
         for role, seats in self.roles.items():
@@ -90,10 +94,11 @@ class Layout:
 
     def _fit_standbys(self, session: Session, role: str, holders: Collection[str]) -> dict[str, int]:
         """Return the priority of each node that could take the service over."""
-        queue = queue_of(session, role, deadline=soon())
+        queue = queue_of(session, role, deadline=soon()) or RoleQueue()
+        reported = self._reported_standbys.get(role, set()).difference(holders)
         return {
             place.node: place.priority
-            for place in (queue.places if queue else ())
+            for place in complete_places(session, role, queue.places, reported, Deadline(ANSWER_S))
             if place.node not in holders and not self._why_unable(role, place.node)
         }
 

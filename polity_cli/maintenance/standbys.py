@@ -10,6 +10,7 @@ from math import inf
 from time import monotonic
 from typing import NamedTuple
 
+from polity_cli.client.queues import complete_places
 from polity_cli.client.reports import read_reports, why_not_take_over
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
@@ -82,9 +83,12 @@ class Standbys:
     def _read_places(self, session: Session, drained: Collection[str]) -> list[tuple[str, Place]]:
         """Return the places that count, each with the role in whose queue it is."""
         places = []
+        expected = {self._only} if self._only else set()
         for role in self._roles:
             queue = queue_of(session, role, deadline=Deadline(ANSWER_S)) or RoleQueue()
-            places += [(role, place) for place in queue.places if place.node not in drained]
+            found = complete_places(session, role, queue.places, expected, Deadline(ANSWER_S))
+            expected.difference_update(place.node for place in found)
+            places += [(role, place) for place in found if place.node not in drained]
         return [(role, place) for role, place in places if self._only in (None, place.node)]
 
     def _fit_nodes(self, session: Session, nodes: list[str]) -> list[str]:

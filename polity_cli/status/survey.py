@@ -7,6 +7,7 @@ from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.explain import gone_word
+from polity_cli.client.queues import complete_queue, reported_standbys
 from polity_cli.client.reports import NOW_S, alive_nodes, cluster_time, read_reports
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
@@ -24,7 +25,6 @@ from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.status.judge import judge
 from polity_cli.status.judge_nodes import VoterHealth, is_clock_right
 from polity_cli.status.leases import Leases, read_leases
-from polity_cli.status.queues import complete_queue, reported_standbys
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport

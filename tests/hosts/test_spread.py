@@ -44,6 +44,24 @@ def test_nine_services_spread_after_a_death_and_are_even_after_a_rebalance(site)
     assert sorted(load(site, ROLES).values()) == [4, 5]
 
 
+def test_a_rebalance_on_a_node_that_has_just_booted_knows_the_standbys(site):
+    db1, db2, db3 = site.hosts
+    roles = ROLES[:2]
+    install(site, roles)
+    add(db1, roles)
+    site.pull_plug(db3)
+    add(db2, roles)
+    site.plug_in(db3)
+
+    def reports():
+        return sum(node["has_report"] for node in answer(db3, "status").get("nodes", ()))
+
+    wait_for(lambda: reports() == 3, 60, "db3 to reach all nodes")
+    done = db3.run("polity rebalance", timeout_s=240)
+    assert done.stdout.endswith("now: 1 on db1, 1 on db2\n"), done
+    assert "has no standby" not in done.stderr
+
+
 def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_service_away(site):
     db1, db2, db3 = site.hosts
     install(site, ["web"])

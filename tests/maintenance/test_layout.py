@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.client import queues
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import LEASED, PAUSED, PINNED, Tenure
@@ -30,6 +31,8 @@ class World:
         self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web")
         self.nodes = dict.fromkeys(self.status, NodeReport())
         self.jobs = dict.fromkeys(self.status, WorkReport("dump", with_service="web"))
+        self.missed_by_voter = [(), (), ()]
+        """The nodes whose places each voter lacks. The first voter is that of this node."""
 
     def report(self, *nodes, **fields):
         for node in nodes:
@@ -45,8 +48,10 @@ class World:
         reports = {
             node: self.nodes[node]._replace(work=(work, self.jobs[node])) for node, work in self.work.items()
         }
+        known = [tuple(it for it in places if it.node not in missed) for missed in self.missed_by_voter]
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=places))
+            patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=known[0]))
+            patch.setattr(queues, "places_by_voter", lambda *_: known)
             patch.setattr(layout, "read_reports", lambda *_, **__: reports)
             return layout.Layout(session, settled)
 
@@ -84,6 +89,12 @@ def test_a_service_that_is_up_may_move_to_each_standby_but_only_once():
     assert dict(found.load) == {"n1": 1, "n2": 0, "n3": 0}
     found = World().look(settled=["web"])
     assert (found.options, found.staying) == ({}, {"n1": 1})
+
+
+def test_a_standby_counts_if_any_voter_knows_its_place():
+    world = World()
+    world.missed_by_voter = [("n2", "n3"), ("n2",), ("n3",)]
+    assert world.look().options == options("n2", "n3")
 
 
 @pytest.mark.parametrize("why", STUCK)

@@ -6,7 +6,7 @@ reason for doubt, so a cluster of agents in good order pays nothing.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import places_by_voter, waiting_nodes
@@ -23,6 +23,22 @@ def reported_standbys(reports: Mapping[str, NodeReport], drained: Collection[str
             if work.phase == Phase.STANDBY and node not in drained:
                 standbys[work.role].add(node)
     return standbys
+
+
+def complete_places(
+    session: Session, role: str, known: Iterable[Place], expected: Iterable[str], deadline: Deadline
+) -> list[Place]:
+    """Return the `known` places, and then those of the `expected` nodes that they lack. Raises SerfError."""
+    places = list(known)
+    missing = set(expected).difference(place.node for place in places)
+    if not missing:
+        return places
+    for more in places_by_voter(session, role, deadline):
+        places += [place for place in more if place.node in missing]
+        missing.difference_update(place.node for place in more)
+        if not missing:
+            break
+    return places
 
 
 def complete_queue(
