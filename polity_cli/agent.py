@@ -181,6 +181,7 @@ class Agent:
     def _reload(self) -> str:
         """Put the configuration into force. Returns why the agent could not go on voting with it, or ""."""
         with self._reloading:
+            began_at = time.time()
             try:
                 new = self._load_settings()
                 check_reload(self._settings, new, "the agent")
@@ -189,6 +190,7 @@ class Agent:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
                 return why
+            self._board.reloaded_at = began_at
         logger.info("the configuration was read again, and is in force")
         return ""
 

@@ -50,6 +50,7 @@ class Board:
     def __init__(self) -> None:
         self.wake: Callable[[], object] = lambda: None
         self.notify_error: Callable[[], str] = lambda: ""
+        self.reloaded_at = 0.0
         self._lock = threading.Lock()
         self._started_s = monotonic()
         self._entries: dict[object, _BoardEntry] = {}
@@ -171,6 +172,7 @@ class Board:
         return self._found._replace(
             version=__version__,
             can_reload=True,
+            reloaded_at=self.reloaded_at,
             clock_at=time(),
             is_stale=is_stale,
             pending_s=pending_s,

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
+from polity_cli.client.client import open_session
 from polity_cli.client.connect import is_agent_up
+from polity_cli.client.reports import read_reports
 from polity_cli.doctor.serf_unit import SERF_UNIT
-from polity_cli.errors import Unfit
+from polity_cli.errors import PolityError, Unfit
 from polity_cli.setup.files import NewFile, SetupChanges, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
@@ -58,14 +60,25 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
         # A leased command survives a restart of Serf or of the agent, but not of both at once.
         steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
         # So an interrupted run may have written the settings below a running agent.
-        is_outdated |= processes.predates(agent.pid, machine.paths.config)
-        if is_outdated or needs_start or not agent.pid:
+        if is_outdated or needs_start or not agent.pid or _has_old_settings(machine, agent.pid):
             steps.agent.append(("restart", AGENT_UNIT))
     elif not is_agent_up(changes.settings, node.name):
         steps.by_hand.append("polity agent")
     elif is_outdated:
         steps.by_hand.append("polity agent   # in place of the running agent")
     return steps
+
+
+def _has_old_settings(machine: LocalMachine, agent_pid: int) -> bool:
+    """Return whether the agent has started before the file's latest change, and reports no reload since."""
+    if not processes.predates(agent_pid, machine.paths.config):
+        return False
+    try:
+        with open_session(machine.settings) as session:
+            report = read_reports(session, [session.node], roles=(), fresh_s=None).get(session.node)
+        return report is None or report.reloaded_at <= os.path.getmtime(machine.paths.config)
+    except (PolityError, OSError):
+        return True
 
 
 def _silencing(machine: LocalMachine) -> Iterator[Command]:

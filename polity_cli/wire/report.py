@@ -206,6 +206,8 @@ class NodeReport(NamedTuple):
     work: tuple[WorkReport, ...] = ()
     can_reload: bool = False
     """Whether the agent is of a version whose supervisors can replace themselves."""
+    reloaded_at: float = 0.0
+    """When the agent began its latest successful reload; 0 if it has had none."""
 
     @property
     def disk_fault(self) -> str:

@@ -11,12 +11,14 @@ import time
 
 import pytest
 
+from polity_cli.client.reports import read_reports
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfRequestError, Unfit
 from polity_cli.serf.tags import excess_bytes
 from polity_cli.system import reload_socket
 from polity_cli.transport.access import token_of
 from tests.cluster.commands import OK, ask, founded
+from tests.support.sessions import session_on
 
 OLD_KEY, NEW_KEY = (base64.b64encode(bytes([number]) * 32).decode() for number in (1, 2))
 
@@ -156,9 +158,12 @@ def test_a_reload_returns_with_its_result_and_never_restarts_the_voter(cluster, 
         socket.create_connection((host, port)).close()
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((host, 7411))
+    broken_at = time.time()
     file.write_text("nonsense = 1")
     with pytest.raises(Unfit, match="nonsense"):
         reload_socket.request(node.voter_pid)
+    with session_on(node) as session:
+        assert 0 < read_reports(session)[node.name].reloaded_at < broken_at
     log = node.voter_log.read_text()
     assert (log.count("voting as"), log.count("listening for other agents")) == (1, 1)
 

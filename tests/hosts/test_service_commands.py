@@ -158,3 +158,11 @@ def test_init_restarts_an_agent_that_an_interrupted_run_has_left_with_old_settin
     db1.install("/etc/polity/polity.toml", "")
     assert answer(db1, "init")["commands"] == ["systemctl restart polity.service"]
     assert answer(db1, "init")["commands"] == []
+
+
+def test_init_restarts_no_agent_that_has_reloaded_its_settings(db1):
+    db1.install("/etc/polity/polity.toml", "")
+    db1.do("systemctl reload polity")
+    assert answer(db1, "init")["commands"] == []
+    db1.install("/etc/polity/polity.toml", "")
+    assert answer(db1, "init")["commands"] == ["systemctl restart polity.service"]
