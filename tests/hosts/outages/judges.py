@@ -217,7 +217,18 @@ def _service_differs(view: View, role: str) -> str:
     if view.has_problem(role, "blocked"):
         has_cause = not view.is_whole or view.is_blocked_by_removal(role)
         return "" if has_cause else "and blocked, although all nodes are there"
-    return f"although {view.standbys(role)} stand by" if view.standbys(role) else ""
+    if view.standbys(role):
+        return f"although {view.standbys(role)} stand by"
+    return _missing_supervisors(view, role)
+
+
+def _missing_supervisors(view: View, role: str) -> str:
+    """Only between two terms may a supervisor neither stand by, nor give a reason."""
+    nodes = sorted(set(view.having(role)).intersection(view.connected))
+    hints = [problem["hint"] for problem in view.problems if problem["role"] == role]
+    if nodes and any(hint.startswith("no run stands by") for hint in hints):
+        return f"and does not say why {nodes} do not stand by"
+    return ""
 
 
 def _seats_differ(view: View, idle_holders: set[str]) -> str:
