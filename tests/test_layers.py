@@ -18,6 +18,7 @@ LAYERS = [
     ["doctor", "http", "library"],
     ["jobs", "notify"],
     ["status", "units", "maintenance", "reports"],
+    ["view"],
     ["failover", "fencing", "run", "watch"],
     ["membership"],
     ["client"],
@@ -127,6 +128,15 @@ def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
         of_system = {name for name in modules if name.startswith(("polity_cli.system", "polity_cli.client"))}
         assert foreign - PURE <= {"logging", "signal", "types"}, f"{path}: only for constants"
         assert of_system <= {"polity_cli.system.systemd"}, f"{path}: only to read a unit's properties"
+
+
+@pytest.mark.parametrize("name", ["view", "standbys", "progress", "objections", "policy"])
+def test_the_functions_over_a_view_have_no_clock_and_no_input_or_output(name):
+    modules = set(imports(ast.parse((PACKAGE / "view" / f"{name}.py").read_text())))
+    records = ("polity_cli.consensus.", "polity_cli.wire.", "polity_cli.view.")
+    others = {module for module in modules - PURE if not module.startswith(records)}
+    assert others <= {"polity_cli.client.seats", "polity_cli.serf.member_status"}, "only for names"
+    assert not modules & {"polity_cli.view.reader", "polity_cli.view.queues"}
 
 
 def test_modules_import_each_other_in_no_circle():

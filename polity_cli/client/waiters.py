@@ -1,6 +1,6 @@
 """Finds out who stands by for a role. One voter's answer is mostly enough: the queue is only a hint."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from polity_cli.client.session import Session
@@ -87,34 +87,26 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     return None
 
 
-def waiting_by_role(
+def places_by_role(
     session: Session, tenures: Mapping[str, Tenure], deadline: Deadline, *, also: Collection[str] = ()
-) -> dict[str, list[str]]:
-    """Return the nodes that stand by for each role, as far as that is known.
+) -> dict[str, Sequence[Place]]:
+    """Return the places in each role's queue. A role is left out if its queue is unknown.
 
     Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold,
     and about those in `also`.
     """
-    members = session.last_members
     if ledger := _voting_ledger(session, deadline):
-        places = ledger.waiters()
-        return {role: _waiting_nodes_of(role, places, members) for role in tenures}
-    waiting = {}
+        stored = ledger.waiters()
+        return {role: stored.get(key_of(role), ()) for role in tenures}
+    places: dict[str, Sequence[Place]] = {}
     for role, tenure in tenures.items():
         if not (tenure.is_leased or role in also):
             continue
         queue = queue_of(session, role, deadline=deadline)
         if queue is None:
             break
-        waiting[role] = waiting_nodes(queue.places, members)
-    return waiting
-
-
-def _waiting_nodes_of(
-    role: str, places: Mapping[str, Iterable[Place]], members: Collection[Node]
-) -> list[str]:
-    key = key_of(role)
-    return waiting_nodes(places[key], members) if key in places else []
+        places[role] = queue.places
+    return places
 
 
 def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) -> dict[str, dict[str, str]]:

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
-from polity_cli.status.evidence import with_reports
+from polity_cli.status.evidence import with_view
 from polity_cli.status.judge_definitions import with_differences
 from polity_cli.status.judge_holders import row_of, stuck_holders
 from polity_cli.status.judge_jobs import judge_job
@@ -32,26 +32,26 @@ from polity_cli.status.work import (
     ServiceState,
     Work,
 )
+from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
 
 def judge(
     roles: Iterable[RoleFacts],
+    view: View,
     now_s: float,
     voters: VoterHealth | None = None,
     marks: Mapping[str, SeatFacts] | None = None,
-    reports: Mapping[str, NodeReport] | None = None,
-    silent: Collection[str] = (),
 ) -> Work:
     """Return the verdict on all work at the Unix time `now_s`.
 
-    `marks` has the drained nodes, and `silent` the living nodes without a report.
+    `marks` has the drained nodes.
     """
     drains = marks or {}
-    reports = reports or {}
-    roles = list(with_reports(roles, reports, drains))
+    reports = view.reports
+    roles = list(with_view(roles, view))
     pauses = pauses_of(roles)
-    table = _RoleTable(now_s, reports, silent)
+    table = _RoleTable(now_s, reports, view.silent)
     problems: list[Problem] = []
     for facts in roles:
         problems += with_differences(facts, table.add(facts))

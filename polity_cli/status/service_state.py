@@ -2,7 +2,8 @@
 
 from polity_cli.status.crashes import is_between_tries, recent_crashes
 from polity_cli.status.work import HAND_OVER_S, RoleFacts, SeatFacts, ServiceState
-from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
+from polity_cli.view.progress import ProgressState, ServiceProgress, progress
+from polity_cli.wire.report import LONGEST_START_S, Phase
 
 
 class ServiceCase:
@@ -19,7 +20,7 @@ class ServiceCase:
         self.unfinished = [seat for seat in self.vacant if seat.tenure.exit_code != 0]
         crashes_by_seat = [recent_crashes(seat, facts.waiting or (), now_s) for seat in facts.seats]
         self.crashes = max(crashes_by_seat, key=len)
-        self._reports = [self._report_of(seat) for seat in self.working]
+        self._progress = [self._progress_of(seat) for seat in self.working]
         self.state = self._state()
 
     @property
@@ -30,10 +31,9 @@ class ServiceCase:
     @property
     def is_up(self) -> bool | None:
         """Whether a holder has seen the service up. None if a holder reports nothing."""
-        phases = {work.phase for work in self._reports}
-        if Phase.UP in phases:
+        if any(found.is_up for found in self._progress):
             return True
-        if "" in phases:
+        if any(found.state is ProgressState.UNKNOWN for found in self._progress):
             return None
         return False
 
@@ -47,8 +47,8 @@ class ServiceCase:
             return ServiceState.PAUSED
         if self._is_crashing():
             return ServiceState.CRASHING
-        if self.working and all(map(_is_not_at_work, self._reports)):
-            is_starting = any(work.is_starting for work in self._reports)
+        if self.working and all(map(_is_not_at_work, self._progress)):
+            is_starting = any(found.state is not ProgressState.STOPPED for found in self._progress)
             return ServiceState.STARTING if is_starting else ServiceState.STOPPED
         if self.working:
             return ServiceState.RUNNING
@@ -80,21 +80,17 @@ class ServiceCase:
         limit_s = LONGEST_START_S if Phase.STOPPING in phases else HAND_OVER_S
         return seat.age_s(self.now_s) >= limit_s
 
-    def _report_of(self, seat: SeatFacts) -> WorkReport:
-        """Return what the holder reports for this term. The phase is "" if that is unknown."""
-        on_holder = [found.work for found in self.facts.reported if found.node == seat.tenure.holder]
-        runs = [work for work in on_holder if work.is_running]
-        for work in runs:
-            if work.seat == seat.name and work.term == seat.tenure.term:
-                return work
-        if not runs:
-            return WorkReport()
-        # A run that reports may stand by beside a holder of an earlier version, which does not report.
-        if seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
-            return WorkReport()
-        return WorkReport(phase=Phase.STARTING)
+    def _progress_of(self, seat: SeatFacts) -> ServiceProgress:
+        found = progress(self.facts.view, seat.name)
+        # The run that reports may be a standby next to a holder of an early release, which does not report.
+        if found.work is None and seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
+            return found._replace(state=ProgressState.UNKNOWN)
+        return found
 
 
-def _is_not_at_work(work: WorkReport) -> bool:
+def _is_not_at_work(found: ServiceProgress) -> bool:
     """Whether a holder's service is starting or stopped. Without its mount it runs, but is not up."""
-    return work.phase == Phase.STARTING and not work.without_mount
+    if found.state is ProgressState.STOPPED:
+        return found.work is not None and found.work.is_down
+    # The holder of a `polity run` service is starting while it waits for the previous command to stop.
+    return found.state in (ProgressState.STARTING, ProgressState.STOPPING)

@@ -11,6 +11,7 @@ from polity_cli.run.pins import Pin
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.runs import SlotRun
 from polity_cli.run.slots.slot_user import split_note
+from polity_cli.view.view import View
 from polity_cli.wire.report import Origin, WorkReport
 
 HAND_OVER_S = 10
@@ -100,6 +101,7 @@ class RoleFacts(NamedTuple):
     reported: Sequence[Reported] = ()
     may_be_elsewhere: bool = False
     """Whether a living node sends no report, and so may have the role too."""
+    view: View = View()
 
     @property
     def origin(self) -> str:

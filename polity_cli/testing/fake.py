@@ -24,6 +24,7 @@ from polity_cli.testing.blocks import Blocks, FakeHold
 from polity_cli.testing.cluster import Cluster
 from polity_cli.testing.maintenance import FakeDrain, FakePause, resume
 from polity_cli.testing.memory import FakeClient, FakeVoters
+from polity_cli.view.view import View
 
 
 class FakeCluster(Cluster):
@@ -119,4 +120,4 @@ class FakeBackend(Backend):
                 node: SeatFacts(node, tenure, log=session.tenures(mark_of(node)))
                 for node, tenure in drained_in(tenures).items()
             }
-        return judge(roles, time(), None, marks)
+        return judge(roles, View(tenures), time(), None, marks)

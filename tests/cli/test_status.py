@@ -13,9 +13,9 @@ from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import VoterHealth, judge
+from polity_cli.status.judge import VoterHealth
 from polity_cli.status.status import StatusView
-from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, service
+from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, judge, service
 from tests.status.statuses import STATUS
 from tests.support.commands import answer_of, environment, polity
 

@@ -11,7 +11,6 @@ from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import StillWorking
 from polity_cli.http.metrics import _mirrors
 from polity_cli.maintenance import objections
-from polity_cli.status.judge import judge
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.setup import mirrors
 from polity_cli.units.storage.mirror import marks
@@ -20,7 +19,7 @@ from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.pair import CONSISTENT, DISKLESS, INCONSISTENT, UP_TO_DATE
-from tests.status.facts import NOW, held, service
+from tests.status.facts import NOW, held, judge, service
 
 ALONE = Half(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
 WHOLE = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)

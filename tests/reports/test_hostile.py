@@ -10,12 +10,11 @@ from hypothesis import strategies as st
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.client import reports
 from polity_cli.reports.board import Board
-from polity_cli.status.judge import judge
 from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import decode, encode
 from polity_cli.wire.report import MOST_WORK, NodeReport, Origin, Phase, WorkReport
-from tests.status.facts import NOW, held, job, service
+from tests.status.facts import NOW, held, job, judge, service
 
 _WORDS = [
     *Phase,

@@ -1,8 +1,7 @@
 """Builds nodes' reports about a service, and judges them."""
 
-from polity_cli.status.judge import judge
 from polity_cli.wire.report import NodeReport, WorkReport
-from tests.status.facts import NOW
+from tests.status.facts import NOW, judge
 
 DAY = 86_400
 TIE = WorkReport("web", "service", "tie", lease_s=10, members=("web.service",), fence="none", phase="standby")

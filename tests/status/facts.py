@@ -1,11 +1,16 @@
 """Facts about roles, written by hand, for the judge and the screen."""
 
+from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.history import entry_of
-from polity_cli.consensus.tenure import EXITED, Tenure
+from polity_cli.consensus.places import Place
+from polity_cli.consensus.tenure import EXITED, PINNED, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.status import judge as shipped
 from polity_cli.status.work import RoleFacts, SeatFacts
+from polity_cli.view.view import StandbyNote, View
 
 TODAY, YESTERDAY = "2026-11-24T03:00Z", "2026-11-23T03:00Z"
 SLOT_AT = 1_795_489_200
@@ -54,3 +59,29 @@ def job(fate=Fate.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTLY, reas
         Tenure(1, "db2", b"claim", slot=slot) if is_running else Tenure(2, None, b"claim", b"", slot, slot)
     )
     return RoleFacts(role, use, [SeatFacts(role, tenure, runs=[run], **fields)], [])
+
+
+def judge(roles, now_s, voters=None, marks=None, reports=None, silent=()):
+    """Judge these facts, together with the view that a survey would have read for them."""
+    reports = reports or {}
+    registers, queues, notes = {}, {}, {}
+    nodes = {*reports, *silent}
+    drained = set(marks or ())
+    for facts in roles:
+        for found in facts.seats:
+            registers[found.name] = found.tenure
+            if found.pin:
+                registers[lock_of(found.name)] = Tenure(1, found.pin.node, PINNED)
+            elif found.left_on:
+                registers[lock_of(found.name)] = Tenure(1, found.left_on, b"claim")
+        queued = [*(facts.waiting or ()), *facts.drained]
+        if facts.waiting is not None:
+            queues[facts.role] = [Place(node, 0, 2, 0) for node in queued]
+        notes[facts.role] = {
+            node: StandbyNote(why, node in facts.strays) for node, why in facts.unfit.items()
+        }
+        nodes.update(queued, facts.unfit)
+        drained.update(facts.drained)
+    registers |= {mark_of(node): Tenure(1, node, b"claim") for node in drained}
+    view = View(registers, dict.fromkeys(nodes, "alive"), reports, queues, notes, silent)
+    return shipped.judge(roles, view, now_s, voters, marks)

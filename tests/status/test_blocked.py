@@ -2,8 +2,7 @@
 
 import pytest
 
-from polity_cli.status.judge import judge
-from tests.status.facts import NOW, held, service
+from tests.status.facts import NOW, held, judge, service
 
 NOTE = {"db1": "/srv is still mounted"}
 

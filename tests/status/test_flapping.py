@@ -4,8 +4,7 @@ import pytest
 
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.run import reasons
-from polity_cli.status.judge import judge
-from tests.status.facts import NOW, held, service, vacated
+from tests.status.facts import NOW, held, judge, service, vacated
 
 SILENCE = "no quorum has confirmed it for 5 s"
 

@@ -3,9 +3,8 @@
 import pytest
 
 from polity_cli.run.slots.runs import Fate
-from polity_cli.status.judge import judge
 from tests.status.evidence import ADDED, TIE, UP, judged, kinds, node
-from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, seat
+from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, judge, seat
 
 WITH = ADDED._replace(with_service="web")
 LONG_UP = UP._replace(phase_s=9000)

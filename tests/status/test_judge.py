@@ -7,7 +7,7 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
 from polity_cli.run.slots.runs import Fate
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import VoterHealth, judge
+from polity_cli.status.judge import VoterHealth
 from polity_cli.status.work import Level, RoleFacts
 from tests.status.facts import (
     NIGHTLY,
@@ -18,6 +18,7 @@ from tests.status.facts import (
     ended,
     held,
     job,
+    judge,
     seat,
     service,
     vacated,

@@ -5,9 +5,8 @@ import pytest
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.tenure import PAUSED, Tenure, check_role
 from polity_cli.run.slots.runs import Fate, SlotRun, with_pauses
-from polity_cli.status.judge import judge
 from polity_cli.status.work import RoleFacts
-from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, held, job, seat, service, vacated
+from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, held, job, judge, seat, service, vacated
 
 SLOT_AGO_S, HOUR_S = NOW - SLOT_AT, 3600
 

@@ -7,8 +7,9 @@ import pytest
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
-from polity_cli.status import idle, leases, status, survey
+from polity_cli.status import idle, status
 from polity_cli.system.clock import Deadline
+from polity_cli.view import queues
 from tests.status.histories import History
 
 
@@ -78,7 +79,7 @@ def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause
 def test_a_non_voter_reads_leases_and_queues_from_one_list(cluster, monkeypatch, is_cut):
     """The simulated voters answer with as little room as by Serf."""
     monkeypatch.setattr(Session, "has_agent", True)
-    monkeypatch.setattr(leases, "_FEW_ROLES", 0)
+    monkeypatch.setattr(queues, "_FEW_ROLES", 0)
     session, roles = cluster.session("n1"), [f"r{number}" for number in range(9 if is_cut else 2)]
     for role in ("dead", *roles):
         session.elect(role, leased=True)
@@ -91,7 +92,7 @@ def test_a_non_voter_reads_leases_and_queues_from_one_list(cluster, monkeypatch,
         Session, "leases", lambda it, role, **options: asked.append(role) or shipped(it, role, **options)
     )
     if not is_cut:
-        monkeypatch.delattr(survey, "waiting_by_role")
+        monkeypatch.delattr(queues, "places_by_role")
     rows = status.Status(cluster.settings("n4")).read().data["roles"]
     assert [(row["waiting"], row["idle"]) for row in rows] == [
         ([], "lease_over"),

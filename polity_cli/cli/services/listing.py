@@ -11,7 +11,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.client.drains import is_drained, seems_drained
-from polity_cli.client.reports import read_reports, why_unfit
+from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
@@ -21,6 +21,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.tie import Tie
+from polity_cli.view.standbys import why_unfit
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 

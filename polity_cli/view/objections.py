@@ -1,0 +1,119 @@
+"""Finds the reasons not to move or stop a service now. `policy.py` says what each command does about them."""
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import NamedTuple
+
+from polity_cli.view.standbys import Eligibility, standby, standbys
+from polity_cli.view.view import View
+from polity_cli.wire.mirrors import has_only_copy
+
+
+class Concern(Enum):
+    """The kinds of objection."""
+
+    PINNED = auto()
+    BLOCKED = auto()
+    """The service may still be running on a node that is down or cannot stop it."""
+    JOB_RUNNING = auto()
+    """A job that was added with `--with` is running, and stopping the service would interrupt it."""
+    ONLY_COPY = auto()
+    """A node other than the target has the only up-to-date replica of a mirrored disk."""
+    TARGET_DRAINED = auto()
+    TARGET_ABSENT = auto()
+    """Nothing on the target waits for the role."""
+    TARGET_UNFIT = auto()
+    """The target would not try to start the service."""
+    TARGET_SUSPECT = auto()
+    """The target would try to start the service, but has a problem such as a failed start."""
+    TARGET_UNKNOWN = auto()
+    TARGET_LACKS_JOB = auto()
+    """A `--with` job was added on the holder but not on the target, so it would no longer run."""
+
+
+class Objection(NamedTuple):
+    """One reason not to move or stop a service."""
+
+    concern: Concern
+    node: str
+    """The node that the objection is about."""
+    text: str
+    """A complete clause for a message, such as "db is pinned to db1"."""
+    detail: str = ""
+    """The name of the job, or the reason why the target is not ready."""
+
+
+def objections(view: View, seat: str, target: str | None = None) -> list[Objection]:
+    """Return the reasons not to stop the service on a seat, and not to start it on `target` if given."""
+    found = [
+        *_pin(view, seat, target),
+        *_blocks(view, seat),
+        *_running_jobs(view, seat),
+        *_mirror(view, seat, target),
+    ]
+    if target is not None:
+        found += target_objections(view, seat, target)
+    return found
+
+
+def target_objections(view: View, seat: str, target: str) -> list[Objection]:
+    """Return only those objections that another choice of target could avoid."""
+    return [*_target_state(view, seat, target), *_missing_jobs(view, seat, target)]
+
+
+def _pin(view: View, seat: str, target: str | None) -> Iterator[Objection]:
+    lock = view.lock(seat)
+    if lock.is_pinned and lock.holder != target:
+        yield Objection(Concern.PINNED, str(lock.holder), f"{seat} is pinned to {lock.holder}")
+
+
+def _blocks(view: View, seat: str) -> Iterator[Objection]:
+    nodes = [node for node, found in standbys(view, seat).items() if found.state is Eligibility.STRAY]
+    previous = view.left_on(seat)
+    if previous is not None and previous not in view.alive:
+        nodes.append(previous)
+    for node in nodes:
+        yield Objection(Concern.BLOCKED, node, f"{seat} may still be running on {node}")
+
+
+def _running_jobs(view: View, seat: str) -> Iterator[Objection]:
+    holder = view.tenure(seat).holder
+    for job in view.jobs_with(seat, holder):
+        if view.tenure(job).holder == holder:
+            text = f"the job {job} is running with {seat} on {holder}"
+            yield Objection(Concern.JOB_RUNNING, str(holder), text, job)
+
+
+def _mirror(view: View, seat: str, target: str | None) -> Iterator[Objection]:
+    for node, runs in view.work(seat).items():
+        if node != target and any(has_only_copy(node, work) for work in runs):
+            text = f"{node} has the only up-to-date copy of the disk of {seat}"
+            yield Objection(Concern.ONLY_COPY, node, text)
+
+
+def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
+    found = standby(view, seat, target)
+    disk_fault = view.reports[target].disk_fault if target in view.reports else ""
+    has_withdrawn = any(work.has_withdrawn for work in view.work(seat).get(target, ()))
+    if target in view.drained:
+        yield Objection(Concern.TARGET_DRAINED, target, f"{target} is drained", "it is drained")
+    elif found.is_unfit and disk_fault:
+        yield Objection(Concern.TARGET_UNFIT, target, f"{target} cannot write", disk_fault)
+    elif found.is_unfit and (found.place is None or has_withdrawn):
+        yield Objection(Concern.TARGET_UNFIT, target, f"{target} is not fit for {seat}", found.why)
+    elif found.is_unfit:
+        text = f"{seat} may not start on {target}, because {found.why}"
+        yield Objection(Concern.TARGET_SUSPECT, target, text, found.why)
+    elif found.state is Eligibility.UNKNOWN:
+        text = f"it is not known whether {target} can start {seat}, because {found.why}"
+        yield Objection(Concern.TARGET_UNKNOWN, target, text, found.why)
+    elif found.state is not Eligibility.READY:
+        yield Objection(Concern.TARGET_ABSENT, target, f"no run stands by for {seat} on {target}", found.why)
+
+
+def _missing_jobs(view: View, seat: str, target: str) -> Iterator[Objection]:
+    on_target = view.jobs_with(seat, target)
+    for job in view.jobs_with(seat, view.tenure(seat).holder):
+        if job not in on_target:
+            text = f"{target} does not report the job {job}, which runs only where {seat} is up"
+            yield Objection(Concern.TARGET_LACKS_JOB, target, text, job)

@@ -1,0 +1,138 @@
+"""The part of `reader.py` that adds the queues of standbys to a view."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import (
+    has_voting_ledger,
+    places_by_role,
+    places_by_voter,
+    queue_of,
+    unfit_by_role,
+    unfit_nodes,
+)
+from polity_cli.consensus.drain_marks import roles_in
+from polity_cli.consensus.lease_list import may_be_cut
+from polity_cli.consensus.messages import RunningLease
+from polity_cli.consensus.places import KEY_LENGTH, Place, in_serving_order, is_place, key_of, unfit_queue
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import NoQuorum
+from polity_cli.run.reasons import DRAINED, STILL_HERE
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.view.view import StandbyNote, View
+from polity_cli.wire.codec import RESPONSE_BYTES
+from polity_cli.wire.report import Phase
+
+_FEW_ROLES = 10
+"""Up to this many held roles, one query per role is fast enough, and more releases answer it."""
+_LIST_S = 1.0
+"""The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
+
+
+def with_queues(session: Session, view: View, seats: Collection[str], deadline: Deadline) -> View:
+    """Add the queues and notes of these seats, as one voter knows them. Raises SerfError."""
+    queues = {}
+    for name in sorted({name for seat in seats for name in view.names_of(seat)}):
+        queue = queue_of(session, name, deadline=deadline.within(ANSWER_S))
+        if queue is not None:
+            queues[name] = queue.places
+    notes = unfit_by_role(session, queues, deadline.within(ANSWER_S))
+    return view._replace(queues=queues, notes=_parse_notes(notes))
+
+
+def with_all_queues(session: Session, view: View, deadline: Deadline) -> View:
+    """Add the queues and notes of all roles, with as few queries as possible. Raises SerfError."""
+    tenures = roles_in(view.registers)
+    services = {seat for seat in tenures if view.is_service(seat)}
+    lists = _list_leases(session, tenures, deadline.within(min(_LIST_S, deadline.left_s() / 2)))
+    terms = {(lease.role, lease.term) for leases in lists for lease in leases}
+    renewed = {seat for seat, tenure in tenures.items() if (seat, tenure.term) in terms}
+    if lists and not may_be_cut(lists[0], RESPONSE_BYTES):
+        places = _places_by_key(lists[0])
+        queues = {seat: places.get(key_of(seat), ()) for seat in tenures}
+        notes = {
+            seat: unfit_nodes(places.get(key_of(unfit_queue(seat)), ()), session.last_members)
+            for seat in services
+        }
+    else:
+        queues = places_by_role(session, tenures, deadline, also=services)
+        roles = sorted({view.role_of(seat) for seat in services if seat in queues})
+        notes = unfit_by_role(session, roles, deadline)
+    return view._replace(queues=queues, notes=_parse_notes(notes), renewed=renewed)
+
+
+def with_missed_places(
+    session: Session, view: View, seats: Iterable[str], target: str | None, deadline: Deadline
+) -> View:
+    """Add the places that the first voter has missed. Raises SerfError.
+
+    A voter loses all places when it reboots, and gets them back with the next renewals, up to a minute later.
+    The other voters are asked only if a queue looks incomplete, so a healthy cluster of agents pays nothing.
+    """
+    for seat in seats:
+        for name in view.names_of(seat):
+            if name not in view.queues or _looks_complete(view, seat, target):
+                continue
+            for places in places_by_voter(session, name, deadline.within(ANSWER_S)):
+                view = _with_places(view, name, places)
+                if _looks_complete(view, seat, target):
+                    break
+    return view
+
+
+def _looks_complete(view: View, seat: str, target: str | None) -> bool:
+    queued = view.places(seat)
+    if target is not None:
+        return target in queued
+    for node, runs in view.work(seat).items():
+        is_missing = node not in queued and node not in view.drained
+        if is_missing and any(work.phase == Phase.STANDBY for work in runs):
+            return False
+    # Any node that sends no report could be a standby.
+    return bool(queued) or not view.silent
+
+
+def _with_places(view: View, role: str, places: Iterable[Place]) -> View:
+    missed = set(places).difference(view.queues[role])
+    if not missed:
+        return view
+    merged = sorted([*view.queues[role], *missed], key=lambda place: place.rank)
+    return view._replace(queues={**view.queues, role: merged})
+
+
+def _list_leases(
+    session: Session, tenures: Mapping[str, Tenure], deadline: Deadline
+) -> list[tuple[RunningLease, ...]]:
+    """Return each voter's list of all leases, or nothing if another way of reading them is as fast.
+
+    This needs `polity agent`, because a response to a Serf query has room for only a few leases.
+    """
+    is_few = sum(not tenure.is_vacant for tenure in tenures.values()) <= _FEW_ROLES
+    if is_few or not session.has_agent or has_voting_ledger(session, deadline):
+        return []
+    try:
+        return session.list_leases(deadline)
+    except NoQuorum:
+        return []
+
+
+def _places_by_key(leases: Iterable[RunningLease]) -> dict[str, Sequence[Place]]:
+    by_key = defaultdict(list)
+    for lease in leases:
+        if is_place(lease.role):
+            by_key[lease.role[:KEY_LENGTH]].append((lease.role, lease.node, lease.term))
+    return {key: in_serving_order(found) for key, found in by_key.items()}
+
+
+def _parse_notes(texts: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, StandbyNote]]:
+    notes = {}
+    for role, by_node in texts.items():
+        notes[role] = {node: _parse_note(text) for node, text in by_node.items()}
+    return notes
+
+
+def _parse_note(text: str) -> StandbyNote:
+    why = text.removeprefix(STILL_HERE)
+    return StandbyNote(why, is_stray=text.startswith(STILL_HERE), is_drained=text == DRAINED)
