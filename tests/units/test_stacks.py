@@ -162,6 +162,8 @@ CONFIG = """services:
         ("--profile tools up", CONFIG, "db debug proxy web"),
         ("up -d web", CONFIG, "db web"),
         ("up", f"name: staging\n{CONFIG}", "copy"),
+        ("up", f"name: shop\n{CONFIG}", "db debug proxy web"),  # Compose 2 prints only active profiles
+        ("up -d web", f"{CONFIG}    network_mode: service:proxy\n", "db proxy web"),
         ("up -d web", "", "web"),
         ("--profile tools up", "", ""),
     ],
@@ -174,6 +176,17 @@ def test_a_stack_has_only_what_its_unit_starts(docker, words, config, own):
     state = unit(f"docker compose {words}")
     assert [it.name for it in stacks.Stack(ComposeCommand.of(state)).containers()] == own.split()
     assert bool(list(kind_of(SHOP, state).blind_spots(ALONE, state))) == (not config)
+
+
+def test_compose_is_told_the_named_services_because_they_activate_their_profiles(monkeypatch):
+    answers = {
+        "config": "name: shop\nservices:\n  web:\n    image: a\n",
+        "config db": "name: shop\nservices:\n  db:\n    restart: always\n",
+    }
+    monkeypatch.setattr(systemd, "run", lambda *words, **_: answers[" ".join(words[2:])])
+    state = unit("docker compose up -d db", ActiveState="inactive")
+    with pytest.raises(BadInput, match="restart policy"):
+        kind_of(SHOP, state).check_in_line(ALONE, state)
 
 
 def test_the_engine_of_root_is_not_asked_for_the_stack_of_another(tmp_path):

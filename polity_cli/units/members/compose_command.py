@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 from contextlib import suppress
+from itertools import takewhile
 from typing import NamedTuple
 
 from polity_cli.system import systemd
@@ -42,6 +43,7 @@ class ComposeCommand(NamedTuple):
     detaches: bool
     profiles: tuple[str, ...]
     env_file: str
+    """Where Compose 1 looks for variables."""
     variables: tuple[tuple[str, str], ...]
     """The environment for a call as root: of another user's unit, only Compose's own settings."""
 
@@ -74,6 +76,11 @@ class ComposeCommand(NamedTuple):
         return found is not None and tuple(f"{found['program']}{found['options']}".split()) == self.words
 
     @property
+    def program(self) -> tuple[str, ...]:
+        """The words that call Compose, without its options."""
+        return tuple(takewhile(lambda word: not word.startswith("-"), self.words))
+
+    @property
     def default_project(self) -> str:
         return project_name(os.path.basename(self.project_folder))
 
@@ -83,7 +90,7 @@ def project_name(text: str) -> str:
     return re.sub("[^-_a-z0-9]", "", text.lower())
 
 
-def variables_in(path: str) -> dict[str, str]:
+def _variables_in(path: str) -> dict[str, str]:
     """Read the plain assignments of a file of variables; none if it is missing."""
     assignments = re.findall(r"^\s*(?:export )?(\w+)=(.*)", _text_of(path), re.MULTILINE)
     return {name: value.strip().strip("'\"") for name, value in assignments}
@@ -113,7 +120,7 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     if uses_other_engine(state, before):
         return None
     working_folder = _working_folder(state, before)
-    variables = _environment(state) | dict(re.findall(r"\b(COMPOSE_\w+)=([^\s;]+)", before))
+    variables = _environment(state) | _assignments(before)
     options = _OPTION.findall(found["options"])
 
     def values(*names: str) -> list[str]:
@@ -131,7 +138,8 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     if _EXPANDED.search(" ".join([rest, *values("--profile")])) or _has_other_engine(user, variables):
         return None
     profiles = values("--profile") or variables.get("COMPOSE_PROFILES", "").split(",")
-    env_files = values("--env-file") or [f"{project_folder}/.env"]
+    env_folder = project_folder if values("-f", "--file", "--project-directory") else working_folder
+    env_files = values("--env-file") or [f"{env_folder}/.env"]
     return ComposeCommand(
         engine=engine,
         words=tuple(f"{found['program']}{found['options']}".split()),
@@ -163,8 +171,20 @@ def _environment(state: State) -> dict[str, str]:
     with suppress(ValueError):
         variables = dict(word.split("=", 1) for word in shlex.split(state["Environment"]))
     for path in re.findall(r"(/.*?) \(ignore_errors=", state["EnvironmentFiles"]):
-        variables |= variables_in(path)
+        variables |= _variables_in(path)
     return variables
+
+
+def _assignments(shell_text: str) -> dict[str, str]:
+    """Return the variables that a shell sets before it calls Compose.
+
+    A value that needs expanding, as in `PATH=$PATH:/opt`, would be wrong if passed on. It is kept only for
+    Compose's own settings, where the caller has to notice it.
+    """
+    found = re.findall(r"(?<![\w-])(\w+)=([^\s;]+)", shell_text)
+    return {
+        name: value for name, value in found if name.startswith("COMPOSE_") or not _EXPANDED.search(value)
+    }
 
 
 def _client_of(program: str) -> str | None:
