@@ -6,7 +6,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Mirror, Problem, Reported, RoleFacts, Service, ServiceState
 from polity_cli.system.clock import utc
-from polity_cli.wire.mirrors import MirrorState, has_mirror
+from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror
 
 _NEW_DISK = 'see "Replace a disk" in the manual. Never erase a disk that has the only current copy'
 _WAIT = "keep both nodes up until that has finished"
@@ -75,7 +75,25 @@ def _blocked(role: str, halves: Sequence[Reported]) -> Problem:
                 f"{role} starts once both halves are connected. If the other one is lost, "
                 f"`polity service accept-loss {shell_word(role)}` on {node} says what to do"
             )
+    if unconfirmed := _unconfirmed_node(halves):
+        hint = _confirmation_hint(role, unconfirmed)
     return Problem(Level.ERROR, ProblemKind.BLOCKED, role, f"{role} is blocked: {causes}", hint)
+
+
+def _unconfirmed_node(halves: Sequence[Reported]) -> str:
+    """Return the node that should have the only current copy but has another disk attached, or ""."""
+    for node, work, *_ in halves:
+        has_disk = work.mirror_state not in (MirrorState.DOWN, MirrorState.DISKLESS)
+        if has_disk and disk_match(node, work) == DiskMatch.UNCONFIRMED:
+            return node
+    return ""
+
+
+def _confirmation_hint(role: str, node: str) -> str:
+    return (
+        f"erase neither disk. Run `polity service accept-loss {shell_word(role)}` on {node}, "
+        "which changes nothing and explains how to continue"
+    )
 
 
 def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem | None:
@@ -83,6 +101,12 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         text = f"the halves of the mirror of {role} have different names, so a stale copy could start"
         hint = "give DRBD's resource the same name on both nodes"
         return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, hint)
+    if node := _unconfirmed_node(halves):
+        text = (
+            f"the mirror {mirror.resource} of {role} cannot fail over: the disk in {node} does not match "
+            "the one recorded as having the latest data"
+        )
+        return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
     if mirror.state not in _WORDS:
         return None
     words, hint = _WORDS[mirror.state]

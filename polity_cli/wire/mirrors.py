@@ -20,6 +20,24 @@ class MirrorState(StrEnum):
     IN_SYNC = "in_sync"
 
 
+class DiskMatch(StrEnum):
+    """Whether a node has the disk that the voters have recorded as the only current copy."""
+
+    CONFIRMED = "confirmed"
+    UNCONFIRMED = "unconfirmed"
+    """The record names this node, but its attached disk has a different or unknown ID."""
+    NOT_NAMED = "not_named"
+
+
+def disk_match(node: str, work: WorkReport) -> str:
+    """Return the `DiskMatch` that a node reports. Version 0.3.0 shows a mismatch only in its message."""
+    if work.mirror_disk_match:
+        return work.mirror_disk_match
+    if work.only_copy_on != node:
+        return DiskMatch.NOT_NAMED
+    return DiskMatch.UNCONFIRMED if "on a former disk" in work.mirror_obstacle else DiskMatch.CONFIRMED
+
+
 def has_mirror(work: WorkReport) -> bool:
     """Return whether a supervisor keeps these facts current."""
     return bool(work.mirror) and work.fence == Fence.DISK and work.is_running

@@ -109,6 +109,8 @@ class WorkReport(NamedTuple):
     only_copy_on: str = ""
     only_copy_at: int = 0
     """The node with the only current copy, by the voters, and since when."""
+    mirror_disk_match: str = ""
+    """Whether the attached disk is the one with the only current copy. Read it with `mirrors.disk_match`."""
     options: tuple[str, ...] = ()
     """What `add` has stored, by `described`. Empty on a node of an earlier version."""
     line: str = ""

@@ -13,7 +13,7 @@ from collections import deque
 from typing import NamedTuple
 
 from polity_cli.units.storage.mirror import rules
-from polity_cli.units.storage.mirror.rules import Current, MirrorLink
+from polity_cli.units.storage.mirror.rules import Current, MirrorLink, PeerCopy
 from tests.judges.operation import Violation
 from tests.mirror import pair as drbd
 from tests.mirror.pair import Pair
@@ -108,7 +108,7 @@ def _keeper_steps(world):
             yield "asks", written(idle, value).knowing(has_asked=True)
         if rules.is_answered(call.value, half):
             yield "has its answer", idle.knowing(was_proven=True)
-        discards = rules.must_discard(call.value, half)
+        discards = rules.must_discard(call.value, half, PeerCopy.CURRENT)
         yield "connects", idle._replace(pair=drbd.connect(world.pair, discards=discards))
         if rules.may_promote(call.value, half) and not half.is_primary:
             yield "decides to start", world.with_own(keeper=Call("promote", call.value))

@@ -18,7 +18,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.units.setup.mirrors import find_loss
 from polity_cli.units.storage import registry
-from polity_cli.units.storage.mirror import drbd, handler, nfs, resources
+from polity_cli.units.storage.mirror import drbd, handler, identity, nfs, resources
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import MirrorLink
 from polity_cli.units.storage.mirror.storage import MirrorStorage
@@ -80,7 +80,7 @@ class Mirrored(Ties):
         patch.setattr(resources, "flaws", lambda _: ())
         patch.setattr(drbd, "observe", lambda _: self._half(current().node)._replace(was_proven=False))
         patch.setattr(drbd, "has_primary", lambda: self._half(current().node).is_primary)
-        patch.setattr(drbd, "disk_id", lambda _: self._disk_ids[current().node])
+        patch.setattr(identity, "disk_id", lambda _: self._disk_ids[current().node])
         patch.setattr(drbd, "run", self._run_tool)
         is_in_use = Mount._is_in_use
         patch.setattr(Mount, "_is_in_use", lambda mount: is_in_use(mount) or self._is_frozen(mount))

@@ -115,7 +115,7 @@ def a_forgotten_mark_counts_as_released(patch):
 
 @bug(MirrorModel(("cut",)))
 def any_secondary_discards_its_data(patch):
-    patch.setattr(rules, "must_discard", lambda current, half: not half.is_primary)
+    patch.setattr(rules, "must_discard", lambda current, half, peer: not half.is_primary)
 
 
 @bug(MirrorRuns(_ISOLATED, "R2"))
@@ -141,4 +141,7 @@ def frozen_writes_resume_beside_an_open_nfs_server(patch):
     )
 )
 def a_new_disk_inherits_the_mark(patch):
-    patch.setattr(marks.Copy, "holder", property(lambda copy: f"@{copy.node}"))
+    shipped = marks.Mark.seen_by
+    patch.setattr(
+        marks.Mark, "seen_by", lambda mark, copy: shipped(mark, copy._replace(disk_id=mark.disk_id))
+    )

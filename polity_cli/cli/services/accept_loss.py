@@ -49,6 +49,13 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
             return invocation.report(
                 Answer({"outcome": "not_stale", **data}, f"the copy on {node} can start")
             )
+        if not yes and loss.is_confirmation:
+            raise BadInput(
+                f"nothing was changed: the disk in {node} does not match the one recorded as up to date. "
+                f"Using it loses {loss.text}, and overwrites the other node's copy",
+                hint=f"if {role} last ran on this very disk, only the record is wrong: add --yes. "
+                "Otherwise attach the previous disk again if you can",
+            )
         if not yes:
             raise BadInput(
                 f"nothing was done: a start on {node} loses {loss.text}, for good",

@@ -13,7 +13,7 @@ from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.definition import Definition
 from polity_cli.units.storage import registry
-from polity_cli.units.storage.mirror import drbd, handler, marks, rules
+from polity_cli.units.storage.mirror import drbd, handler, identity, marks, rules
 from polity_cli.units.storage.mirror.marks import Copy, Mark
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current, DiskState
@@ -79,6 +79,11 @@ class Loss(NamedTuple):
     copy: Copy
     text: str
 
+    @property
+    def is_confirmation(self) -> bool:
+        """Whether the mark names this node with another disk ID, so that perhaps nothing is lost."""
+        return self.mark.seen_by(self.copy) is Current.UNCONFIRMED
+
     def accept(self, session: Session) -> None:
         """Make this copy the current one. Raises PolityError."""
         marks.write(session, self.mark, Current.ACCEPTED, self.copy)
@@ -91,10 +96,11 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
     if not half.is_usable:
         raise Unfit(
             f"{session.node} has no complete copy of {resource.name}: its disk is {half.disk}",
-            hint="bring the other node back, or make a new mirror and restore a backup",
+            hint="bring back the node or disk with the latest data. If it is lost, run this command on the "
+            "other node, or make a new mirror and restore a backup",
         )
     try:
-        copy = Copy(session.node, drbd.disk_id(resource.options["disk"]))
+        copy = Copy(session.node, identity.disk_id(resource))
     except OSError as error:
         raise Unfit(
             f"the disk of {resource.name} cannot be read: {error}", hint="see the kernel's log"
@@ -110,6 +116,11 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
         )
     _check_no_better_copy(session, role, deadline)
     since_at = marks.since(session, mark)
+    if mark.seen_by(copy) is Current.UNCONFIRMED:
+        since = f" since {utc(since_at)}" if since_at else ""
+        return Loss(
+            mark, copy, f"any data that {copy.node} wrote to a different disk of {resource.name}{since}"
+        )
     if mark.seen_by(copy) is Current.OTHER and since_at:
         return Loss(mark, copy, f"all that {mark.node} has written to {resource.name} since {utc(since_at)}")
     return Loss(mark, copy, f"all that the other node may have written to {resource.name} alone")

@@ -1,8 +1,6 @@
 """Reads the state of DRBD 8.4 from the kernel, and runs the programs of drbd-utils."""
 
-import os
 import re
-import struct
 
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
@@ -12,10 +10,6 @@ from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 _STATUS = "/proc/drbd"
 _ANSWER_S = 60.0
 """A promotion waits for DRBD's time-out, and then for the handler."""
-_BLOCK = 4096
-_METADATA = struct.Struct(">40xQ12xI")
-"""`device_uuid` and `magic` of the kernel's `meta_data_on_disk`, which is in the last whole block."""
-_MAGICS = (0x8374026B, 0x8374026C)
 _CONNECTED = re.compile(r"Connected|.*Sync.*|WFBitMap.|Verify.|Ahead|Behind")
 _DEVICE = re.compile(
     r"cs:(?P<link>\w+) ro:(?P<role>\w+)/(?P<peer>\w+) ds:(?P<disk>\w+)/(?P<peer_disk>\w+) . (?P<io>[rs])"
@@ -73,14 +67,3 @@ def _link(state: str) -> MirrorLink:
 def _disk_state(state: str) -> DiskState:
     """A disk that is attaching, negotiating or failed counts as absent."""
     return DiskState(state) if state in list(DiskState) else DiskState.DISKLESS
-
-
-def disk_id(disk: str) -> str:
-    """Read the random number in the metadata. drbdmeta refuses an attached disk. Raises OSError."""
-    with open(disk, "rb", buffering=0) as file:
-        offset = (file.seek(0, os.SEEK_END) // _BLOCK - 1) * _BLOCK
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # DRBD writes past the cache
-        number, magic = _METADATA.unpack(os.pread(file.fileno(), _METADATA.size, offset))
-    if magic not in _MAGICS:
-        raise OSError(f"{disk} has no metadata of DRBD 8.4")
-    return f"{number:016X}"

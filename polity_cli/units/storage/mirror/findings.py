@@ -5,7 +5,7 @@ from typing import NamedTuple
 from polity_cli.system.clock import utc
 from polity_cli.units.storage.mirror import rules
 from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink
-from polity_cli.wire.mirrors import MirrorState
+from polity_cli.wire.mirrors import DiskMatch, MirrorState
 from polity_cli.wire.ties import Effect, Flaw
 
 
@@ -17,8 +17,6 @@ class MirrorView(NamedTuple):
     current: Current | None = None
     only_copy_on: str = ""
     since_at: int = 0
-    is_disk_replaced: bool = False
-    """Whether the mark names this node, but another disk."""
 
     @property
     def may_promote(self) -> bool:
@@ -33,7 +31,14 @@ def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object
         "mirror_obstacle": "" if view.may_promote else obstacle(view).text,
         "only_copy_on": view.only_copy_on,
         "only_copy_at": view.since_at,
+        "mirror_disk_match": str(_disk_match(view.current)),
     }
+
+
+def _disk_match(current: Current | None) -> DiskMatch:
+    if current in (Current.OWN, Current.ACCEPTED):
+        return DiskMatch.CONFIRMED
+    return DiskMatch.UNCONFIRMED if current is Current.UNCONFIRMED else DiskMatch.NOT_NAMED
 
 
 def _awaits_proof(half: Half) -> bool:
@@ -59,14 +64,23 @@ def obstacle(view: MirrorView) -> Flaw:
     return Flaw(Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do")
 
 
+def unidentified(resource: str, error: str) -> Flaw:
+    """Describe a failure to read the ID of the attached disk."""
+    return Flaw(
+        Effect.DOUBTFUL,
+        f"polity cannot identify the disk of {resource}: {error}",
+        f"if the disk was enlarged, run `drbdadm resize {resource}`; otherwise see `journalctl -k`",
+    )
+
+
 def _cause(view: MirrorView) -> str:
     name = view.resource
     half = view.half
     since = f" since {utc(view.since_at)}" if view.since_at else ""
     if half.disk is DiskState.DISKLESS:
         return f"DRBD has no disk for {name}"
-    if view.is_disk_replaced:
-        return f"the only current copy of {name}{since} is on a former disk of {view.only_copy_on}"
+    if view.current is Current.UNCONFIRMED:
+        return f"its disk does not match the one recorded as having the latest data for {name}"
     if view.current is Current.OTHER:
         return f"only {view.only_copy_on} has had a current copy of {name}{since}"
     if not half.is_usable:

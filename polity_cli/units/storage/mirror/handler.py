@@ -93,6 +93,8 @@ def win(session: Session, note: Note) -> str:
         return "the peer is back"
     if not rules.may_work_alone(mark.seen_by(copy), half):
         return "its copy may be stale"
+    if mark.seen_by(copy) is Current.UNCONFIRMED:
+        copy = copy._replace(disk_id=mark.disk_id)  # only the operator may change the recorded disk
     marks.write(session, mark, Current.OWN, copy)
     return ""
 

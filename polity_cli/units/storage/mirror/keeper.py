@@ -8,12 +8,12 @@ from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
-from polity_cli.units.storage.mirror import drbd, handler, marks, rules
+from polity_cli.units.storage.mirror import drbd, handler, identity, marks, peer, rules
 from polity_cli.units.storage.mirror.findings import MirrorView
 from polity_cli.units.storage.mirror.handler import Note
 from polity_cli.units.storage.mirror.marks import Copy
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink, PeerCopy
 
 _SETTLING_S = 15.0
 """After a change, each check reads the mark for so long. The other half may notice it a time-out later."""
@@ -32,7 +32,16 @@ class Keeper:
         self.resource = resource
         self.view = MirrorView(resource.name, Half())
         self.repair_error = ""
-        self._note = Note(resource.name, resource.minor, "", role, handler.was_proven(resource.name))
+        self.identity_error = ""
+        self._note = Note(resource.name, resource.minor, "", role)
+        with suppress(Unfit):
+            noted = Note.load(resource.name)
+            self._note = self._note._replace(disk_id=noted.disk_id, was_proven=noted.was_proven)
+        self._identified: tuple[str, DiskState, MirrorLink] | None = None
+        """The attached disk and the state of DRBD when the disk's ID was last read."""
+        self._may_discard = True
+        """Whether --discard-my-data may be pending in the kernel, where it outlasts a supervisor."""
+        self._peer_copy = PeerCopy.UNKNOWN
         self._changed_s = -inf
         self._read_s = -inf
         self._repaired_s = -inf
@@ -45,12 +54,14 @@ class Keeper:
         """How long the writes have been frozen."""
         return max(0.0, boottime_s() - self._frozen_since_s)
 
+    @property
+    def is_disk_known(self) -> bool:
+        return bool(self._note.disk_id)
+
     def observe(self) -> Half:
         """Return the state of DRBD now. Raises OSError."""
         half = self._with_proof(drbd.observe(self.resource.minor))
         earlier = self.view.half
-        if half.disk is not DiskState.DISKLESS and (half.disk is not earlier.disk or not self._note.disk_id):
-            self._identify_disk()
         if half.was_proven != self._note.was_proven:
             self._save(self._note._replace(was_proven=half.was_proven))
         if half._replace(synced_percent=0) != earlier._replace(synced_percent=0):
@@ -68,15 +79,36 @@ class Keeper:
         has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
         return half._replace(was_proven=was_proven or (has_lasted and not rules.needs_answer(half)))
 
-    def _identify_disk(self) -> None:
-        """Leave the handler its note. A disk that is just failing keeps its number, and stops no work."""
+    def _observe_with_identity(self) -> Half:
+        """Like `observe`, but also read the disk's ID if the disk may have changed.
+
+        A detached disk keeps its ID, so that a primary whose disk has failed can still release the mark.
+        """
+        half = self.observe()
+        state = (identity.attached_disk(self.resource.minor), half.disk, half.link)
+        if half.disk is DiskState.DISKLESS:
+            self.identity_error = ""
+        elif state != self._identified or self.identity_error:
+            disk_id = self._read_disk_id()
+            if disk_id != self._note.disk_id:
+                self._has_asked = False
+                self._proven_since_s = inf
+                self._save(self._note._replace(disk_id=disk_id, was_proven=False))
+            elif self._identified is None:
+                self._save(self._note)
+            half = self.observe()
+        self._identified = state
+        return half
+
+    def _read_disk_id(self) -> str:
         try:
-            disk_id = drbd.disk_id(self.resource.options["disk"])
-        except OSError:
-            if self._note.disk_id:
-                return
-            raise
-        self._save(self._note._replace(disk_id=disk_id))
+            disk_id = identity.disk_id(self.resource)
+        except (Unfit, OSError) as error:
+            self.identity_error = str(error)
+            # A disk that has been up to date without interruption has not been replaced.
+            return self._note.disk_id if self._note.was_proven else ""
+        self.identity_error = ""
+        return disk_id
 
     def _save(self, note: Note) -> None:
         note.save()
@@ -84,17 +116,15 @@ class Keeper:
 
     def check(self, client: Client, *, is_working: bool) -> MirrorView:
         """Do what is due. Without a quorum the halves still connect, but none discards anything."""
-        half = self.observe()
-        is_apart = half.link in (MirrorLink.DOWN, MirrorLink.STANDALONE)
-        needs_repair = is_apart and boottime_s() >= self._repaired_s + _DEGRADED_S
-        current = Current.UNKNOWN
-        if needs_repair or self._is_reading_due():
-            with suppress(PolityError):
-                current = self.update_mark(client, is_working=is_working)
-        if needs_repair:
-            self._repair(current)
-        elif not is_apart:
+        half = self._observe_with_identity()
+        if half.is_connected:
+            self._may_discard = False
             self.repair_error = ""
+        if not half.is_connected and boottime_s() >= self._repaired_s + _DEGRADED_S:
+            self._repair(client, is_working=is_working)
+        elif self._is_reading_due():
+            with suppress(PolityError):
+                self.update_mark(client, is_working=is_working)
         return self.view
 
     def _is_reading_due(self) -> bool:
@@ -108,7 +138,7 @@ class Keeper:
         """Read the mark, then observe DRBD, and write what follows. Raises PolityError."""
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:
             mark = marks.read(session, self.resource.name)
-            half = self.observe()
+            half = self._observe_with_identity()
             copy = Copy(session.node, self._note.disk_id)
             if rules.is_answered(mark.seen_by(copy), half) and not half.was_proven:
                 self._save(self._note._replace(was_proven=True))
@@ -120,33 +150,59 @@ class Keeper:
             is_same = mark.node == self.view.only_copy_on
             since_at = self.view.since_at if is_same else marks.since(session, mark)
         current = mark.seen_by(copy)
-        is_replaced = current is Current.OTHER and mark.node == copy.node
-        self.view = MirrorView(self.resource.name, half, current, mark.node, since_at, is_replaced)
+        self.view = MirrorView(self.resource.name, half, current, mark.node, since_at)
         self._read_s = boottime_s()
         return current
 
-    def _repair(self, current: Current) -> None:
+    def _repair(self, client: Client, *, is_working: bool) -> None:
         try:
             if self.view.half.link is MirrorLink.DOWN:
-                # `up` and `adjust` do nothing while the link's address is missing, as without a carrier.
-                for step in ("new-resource", "new-minor", "attach"):
-                    self.administer(step)
-                current = Current.UNKNOWN  # the mark was read before this disk was known
-            self._connect(current)
+                self._bring_up()
+            self._adjust_connection(*self._read_evidence(client, is_working=is_working))
             self.repair_error = ""
         except Unfit as error:
             self.repair_error = str(error)
         self._repaired_s = boottime_s()
         self.observe()
 
-    def _connect(self, current: Current) -> None:
+    def _bring_up(self) -> None:
+        # `up` and `adjust` do nothing while the link's address is missing, as without a carrier.
+        for step in ("new-resource", "new-minor", "attach"):
+            self.administer(step)
+
+    def _read_evidence(self, client: Client, *, is_working: bool) -> tuple[Current, PeerCopy]:
+        """Find out who has the current copy. Without a quorum, only the reasons to stay apart persist."""
+        try:
+            current = self.update_mark(client, is_working=is_working)
+            if current is not Current.OTHER or self.view.half.is_primary:
+                self._peer_copy = PeerCopy.UNKNOWN
+                return current, self._peer_copy
+            with client.session(limit_s=QUERY_TIMEOUT_S) as session:
+                found = peer.copy_on(session, self.view.only_copy_on, self.resource.name)
+        except PolityError:
+            current = Current.UNCONFIRMED if self.view.current is Current.UNCONFIRMED else Current.UNKNOWN
+            found = PeerCopy.UNKNOWN
+        if found is not PeerCopy.UNKNOWN or self._peer_copy is not PeerCopy.UNCONFIRMED:
+            self._peer_copy = found
+        return current, self._peer_copy
+
+    def _adjust_connection(self, current: Current, peer_copy: PeerCopy) -> None:
+        """Connect to the peer, or withdraw a connection attempt that is no longer safe. Raises Unfit."""
         half = self.observe()
-        if half.link is not MirrorLink.STANDALONE:
-            return
-        if rules.must_discard(current, half):
-            self.administer("connect", "--discard-my-data")
-        elif current is not Current.OTHER:
-            self.administer("connect")
+        discards = rules.must_discard(current, half, peer_copy)
+        keeps_apart = rules.must_keep_apart(current, half, peer_copy)
+        risks_data = self._may_discard and not discards and half.is_usable and not half.is_primary
+        if half.link is MirrorLink.CONNECTING and (keeps_apart or risks_data):
+            self.disconnect()
+            half = self.observe()
+        is_deposed = current is Current.OTHER and half.is_primary
+        if half.link is MirrorLink.STANDALONE and not (keeps_apart or is_deposed):
+            self._may_discard = discards
+            self.administer("connect", *(["--discard-my-data"] if discards else []))
+
+    def disconnect(self) -> None:
+        """Drop the connection by force, because DRBD otherwise outdates this copy. Raises Unfit."""
+        self.administer("disconnect", "--force")
 
     def may_thaw(self, client: Client) -> bool:
         """Return whether a quorum would let the frozen writes complete. Stand in for an overdue handler."""

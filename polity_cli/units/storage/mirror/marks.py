@@ -32,7 +32,7 @@ REASONS = {
 
 
 class Copy(NamedTuple):
-    """`disk_id` is the random number that `drbdadm create-md` gives a new disk."""
+    """A disk in a node. `disk_id` comes from `identity.py`, and is empty if it is unknown."""
 
     node: str
     disk_id: str
@@ -55,13 +55,21 @@ class Mark(NamedTuple):
         """The node with the only current copy, or ""."""
         return str(self.tenure.holder).partition("@")[2] if self.is_known else ""
 
+    @property
+    def disk_id(self) -> str:
+        """The ID of the disk with the only current copy, or ""."""
+        return str(self.tenure.holder).partition("@")[0] if self.node else ""
+
     def seen_by(self, copy: Copy) -> Current:
         if not self.is_known:
             return Current.UNKNOWN
         if self.tenure.holder == _BOTH:
             return Current.QUESTIONED if self.tenure.claim.startswith(_AS_QUESTION) else Current.BOTH
-        if self.tenure.holder != copy.holder:
+        # A long node name is truncated in the mark, so compare the holders rather than the names.
+        if self.tenure.holder != Copy(copy.node, self.disk_id).holder:
             return Current.OTHER
+        if not copy.disk_id or copy.disk_id != self.disk_id:
+            return Current.UNCONFIRMED
         return Current.ACCEPTED if self.tenure.claim.startswith(_BY_PERSON) else Current.OWN
 
 

@@ -135,9 +135,14 @@ def flaws(resource: Resource) -> Iterator[Flaw]:
 
 def guards_itself(resource: Resource) -> bool:
     """Return whether the resource has fencing or a quorum. Raises Unfit."""
-    options = {**resource.options, **_options_in_force(resource)}
+    options = effective_options(resource)
     has_fencing = options.get("fencing", "dont-care") != "dont-care"
     return has_fencing or options.get("quorum", "off") != "off"
+
+
+def effective_options(resource: Resource) -> dict[str, str]:
+    """Return the kernel's options, completed by those in the files. Raises Unfit."""
+    return {**resource.options, **_options_in_force(resource)}
 
 
 def _options_in_force(resource: Resource) -> dict[str, str]:

@@ -19,10 +19,25 @@ class Current(Enum):
     """Like BOTH, and the secondary waits for the primary to confirm that."""
     OWN = auto()
     OTHER = auto()
+    """The mark names a disk of another node."""
+    UNCONFIRMED = auto()
+    """The mark names this node, but the attached disk has a different or unknown ID.
+
+    Either the current disk was removed, or the mark was written with the wrong ID, as version 0.3.0 did
+    after a disk replacement. Only the operator can tell which.
+    """
     ACCEPTED = auto()
     """A person has chosen this copy, and has accepted the loss of what it lacks."""
     UNKNOWN = auto()
     """The mirror is new to these voters, or a rescue may have lost a change of the mark."""
+
+
+class PeerCopy(Enum):
+    """Whether the peer that the mark names still has the disk that the mark names."""
+
+    CURRENT = auto()
+    UNCONFIRMED = auto()
+    UNKNOWN = auto()
 
 
 class MirrorLink(Enum):
@@ -114,6 +129,9 @@ def may_work_alone(current: Current, half: Half) -> bool:
     A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
     disk returns as Consistent, as any disk does after a boot. So that state is never enough.
     """
+    if current is Current.UNCONFIRMED:
+        # The mark already excludes the peer, and a primary cannot switch to a disk with other data.
+        return half.is_primary and half.is_up_to_date
     return half.is_proven and current not in (Current.OTHER, Current.UNKNOWN)
 
 
@@ -122,6 +140,8 @@ def may_promote(current: Current, half: Half) -> bool:
 
     DRBD does not ask the handler if its peer is diskless, or if it remembers that peer as outdated.
     """
+    if current is Current.UNCONFIRMED:
+        return False
     if current is Current.ACCEPTED:
         return half.is_usable
     if current is Current.UNKNOWN:
@@ -135,6 +155,8 @@ def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | No
     """Return what this half should write, if anything. `is_working` says that it has the work lock."""
     serves = is_working and half.is_primary
     if current is Current.OTHER:  # this half may still show a link whose loss the other has acted on
+        return None
+    if current is Current.UNCONFIRMED:
         return None
     if current is Current.UNKNOWN and not (serves and half.sees_peer_disk):
         return None
@@ -151,9 +173,17 @@ def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | No
     return None
 
 
-def must_discard(current: Current, half: Half) -> bool:
-    """Return whether this half gives up its own changes if DRBD finds a split brain."""
-    return current is Current.OTHER and not half.is_primary
+def must_discard(current: Current, half: Half, peer: PeerCopy) -> bool:
+    """Return whether this node gives up its own changes if DRBD finds a split brain."""
+    return current is Current.OTHER and peer is PeerCopy.CURRENT and not half.is_primary
+
+
+def must_keep_apart(current: Current, half: Half, peer: PeerCopy) -> bool:
+    """Return whether the nodes must not connect, because nobody knows which of their copies is better.
+
+    Connecting without discarding is not enough, since a peer on version 0.3.0 discards its own data.
+    """
+    return half.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
 
 
 def may_preempt(current: Current, half: Half) -> bool:

@@ -113,7 +113,10 @@ class MirrorStorage(Storage):
     def check_standby(self, client: Client) -> Condition:
         self.release(client)  # a half that a person has promoted would keep the holder from starting
         view = self._keeper.check(client, is_working=False)
-        return self._condition(is_fit=view.may_promote)
+        condition = self._condition(is_fit=view.may_promote)
+        if view.may_promote and not self._keeper.is_disk_known:
+            return condition._replace(unfit=findings.unidentified(view.resource, self._keeper.identity_error))
+        return condition
 
     def take(self, access: Access, *, is_in_use: bool) -> None:
         keeper = self._keeper
@@ -131,7 +134,7 @@ class MirrorStorage(Storage):
             if keeper.view.half.is_primary:
                 return
             if not patience.left_s() and rules.may_preempt(current, keeper.view.half):
-                keeper.administer("disconnect", "--force")  # without force, DRBD outdates this copy
+                keeper.disconnect()
             try:
                 keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
             except Unfit:
@@ -170,7 +173,7 @@ class MirrorStorage(Storage):
         if half.is_frozen:
             keeper.command("resume-io")
         if rules.must_disconnect(half):
-            keeper.administer("disconnect", "--force")
+            keeper.disconnect()
         self._demote()
         if keeper.observe().is_primary:
             raise Unfit(f"{keeper.resource.name} is still primary", hint="see /proc/drbd")
@@ -191,9 +194,15 @@ class MirrorStorage(Storage):
 
     def _condition(self, *, is_fit: bool) -> Condition:
         keeper = self._keeper
-        flaw = Flaw(Effect.DOUBTFUL, keeper.repair_error, "see `drbdadm dump` and the kernel's log")
+        flaws = []
+        if keeper.repair_error:
+            flaws.append(
+                Flaw(Effect.DOUBTFUL, keeper.repair_error, "see `drbdadm dump` and the kernel's log")
+            )
+        if keeper.identity_error:
+            flaws.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
         return Condition(
-            flaws=(flaw,) if keeper.repair_error else (),
+            flaws=tuple(flaws),
             fields=findings.fields_of(keeper.view, is_stalled=keeper.frozen_s >= _STALLED_S),
             unfit=None if is_fit else findings.obstacle(keeper.view),
         )

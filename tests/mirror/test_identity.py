@@ -1,0 +1,122 @@
+"""The identity of a disk, and the evidence that is required before a node discards its data."""
+
+import struct
+
+import pytest
+
+from polity_cli.consensus.tenure import Tenure, marked_claim
+from polity_cli.units.storage import devices
+from polity_cli.units.storage.mirror import identity, marks, peer, rules
+from polity_cli.units.storage.mirror.marks import Copy
+from polity_cli.units.storage.mirror.resources import Resource
+from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink, PeerCopy
+from polity_cli.wire.report import NodeReport, WorkReport
+
+MIB = 1 << 20
+RESOURCE = Resource("r0", 0, {"disk": "/dev/disk/by-id/removed"}, is_simple=True)
+
+
+class AttachedDisk:
+    """A sparse file with DRBD's superblocks, and the sysfs entries of a device that uses it."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.path = folder / "disk"
+        self.path.touch()
+        self.sysfs = folder / "class/block/drbd0"
+        # sysfs writes the slashes in a device's name as exclamation marks.
+        self.link = self.sysfs / "slaves" / f"shm/../..{self.path}".replace("/", "!")
+        self.link.mkdir(parents=True)
+
+    def write_superblock(self, disk_bytes, number):
+        """Write the metadata for a disk of this size, and return the usable sectors."""
+        bitmap_sectors = (disk_bytes + 128 * MIB - 1) // (128 * MIB) * 8
+        sectors = disk_bytes // 512 - bitmap_sectors - 72
+        with self.path.open("r+b") as file:
+            file.seek(disk_bytes - 4096)
+            file.write(struct.pack(">Q32xQ12xI", sectors, number, 0x8374026C).ljust(4096, b"\0"))
+        return sectors
+
+    def use(self, disk_bytes, number):
+        (self.sysfs / "size").write_text(f"{self.write_superblock(disk_bytes, number)}\n")
+
+    def record_size(self, disk_bytes):
+        (self.folder / "drbd-minor-0.lkbd").write_text(f"{disk_bytes}\t/dev/vg/r0\n")
+
+    def grow(self, disk_bytes):
+        with self.path.open("r+b") as file:
+            file.truncate(disk_bytes)
+
+
+@pytest.fixture
+def disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(devices, "SYS", str(tmp_path))
+    monkeypatch.setattr(identity, "DRBD_STATE_FOLDER", str(tmp_path))
+    return AttachedDisk(tmp_path)
+
+
+def test_the_id_comes_from_the_attached_disk_and_not_from_the_configured_path(disk):
+    disk.use(32 * MIB, 0xB)
+    assert identity.disk_id(RESOURCE) == "000000000000000B"
+    disk.link.rmdir()
+    with pytest.raises(OSError, match="no disk attached"):
+        identity.disk_id(RESOURCE)
+
+
+@pytest.mark.parametrize("size", [32 * MIB, 128 * MIB, 128 * MIB + 4096, 300 * MIB, 500_000 * MIB])
+def test_a_grown_disk_keeps_its_id_before_drbd_is_resized(disk, size):
+    disk.use(size, 0xB)
+    disk.grow(size + 20 * MIB)
+    assert identity.disk_id(RESOURCE) == "000000000000000B"
+
+
+def test_obsolete_superblocks_of_other_disks_are_ignored(disk):
+    disk.record_size(32 * MIB)
+    disk.write_superblock(32 * MIB, 0xA)
+    disk.use(64 * MIB, 0xB)
+    disk.write_superblock(96 * MIB, 0xC)
+    assert identity.disk_id(RESOURCE) == "000000000000000B"
+
+
+def test_a_grown_disk_that_was_larger_than_its_peer_is_found_by_its_recorded_size(disk):
+    disk.use(32 * MIB, 0xB)
+    disk.path.write_bytes(bytes(MIB) + disk.path.read_bytes())
+    disk.grow(64 * MIB)
+    with pytest.raises(OSError, match="metadata was found"):
+        identity.disk_id(RESOURCE)
+    disk.record_size(33 * MIB)
+    assert identity.disk_id(RESOURCE) == "000000000000000B"
+
+
+@pytest.mark.parametrize("node", ["db2", "db2" * 42])
+@pytest.mark.parametrize(("recorded", "attached"), [("A" * 16, "B" * 16), ("A" * 16, ""), ("", "")])
+def test_a_mismatched_or_unknown_id_neither_discards_nor_starts_nor_repairs(node, recorded, attached):
+    tenure = Tenure(3, Copy(node, recorded).holder, marked_claim(bytes(8), marks._BY_RULE))
+    current = marks.Mark("mark", tenure).seen_by(Copy(node, attached))
+    half = Half(MirrorLink.STANDALONE, DiskState.UP_TO_DATE, was_proven=True)
+    assert current is Current.UNCONFIRMED
+    assert not rules.must_discard(current, half, PeerCopy.CURRENT)
+    assert not rules.may_promote(current, half)
+    assert rules.must_keep_apart(current, half, PeerCopy.UNKNOWN)
+    assert rules.next_mark(current, half._replace(is_primary=True), is_working=True) is None
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"mirror_disk_match": "confirmed"}, PeerCopy.CURRENT),
+        ({"mirror_disk_match": "unconfirmed"}, PeerCopy.UNCONFIRMED),
+        ({"mirror_disk_match": "not_named"}, PeerCopy.UNKNOWN),
+        ({"mirror_disk_match": "confirmed", "mirror_state": "diskless"}, PeerCopy.UNKNOWN),
+        ({"mirror_disk_match": "confirmed", "phase": "ended"}, PeerCopy.UNKNOWN),
+        # Version 0.3.0 reports these two.
+        ({}, PeerCopy.CURRENT),
+        ({"mirror_obstacle": "the only current copy of r0 is on a former disk of db2"}, PeerCopy.UNCONFIRMED),
+    ],
+)
+def test_the_peers_report_shows_whether_it_has_the_marked_disk(monkeypatch, fields, expected):
+    work = WorkReport("db", fence="disk", phase="up", mirror="r0", only_copy_on="db2")._replace(**fields)
+    monkeypatch.setattr(peer, "alive_nodes", lambda _: ["db1", "db2"])
+    monkeypatch.setattr(peer, "read_reports", lambda *_, **__: {"db2": NodeReport(work=(work,))})
+    assert peer.copy_on(None, "db2", "r0") is expected
+    assert peer.copy_on(None, "former-name", "r0") is PeerCopy.UNKNOWN
