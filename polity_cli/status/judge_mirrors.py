@@ -6,7 +6,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Mirror, Problem, Reported, RoleFacts, Service, ServiceState
 from polity_cli.system.clock import utc
-from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror
+from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror, out_of_sync_warning
 
 _NEW_DISK = 'see "Replace a disk" in the manual. Never erase a disk that has the only current copy'
 _WAIT = "keep both nodes up until that has finished"
@@ -108,7 +108,7 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         )
         return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
     if mirror.state not in _WORDS:
-        return None
+        return _out_of_sync(role, mirror.resource, halves)
     words, hint = _WORDS[mirror.state]
     text = (
         f"the mirror {mirror.resource} of {role} {words.format(node=halves[0].node, percent=mirror.percent)}"
@@ -119,3 +119,14 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         text += f", since {mirror.since}"
     level = Level.ERROR if mirror.state == MirrorState.FROZEN else Level.WARNING
     return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, hint)
+
+
+def _out_of_sync(role: str, resource: str, halves: Sequence[Reported]) -> Problem | None:
+    text = out_of_sync_warning(found.work for found in halves)
+    if not text:
+        return None
+    hint = (
+        "check both disks for errors. To overwrite the standby's blocks with the holder's, run "
+        f"`drbdadm disconnect {shell_word(resource)}` on the standby; polity reconnects it"
+    )
+    return Problem(Level.WARNING, ProblemKind.DEGRADED_MIRROR, role, text, hint)

@@ -1,5 +1,6 @@
 """What a node reports of its half of a mirrored disk."""
 
+from collections.abc import Iterable
 from enum import StrEnum
 
 from polity_cli.wire.fence import Fence
@@ -47,3 +48,14 @@ def has_only_copy(node: str, work: WorkReport) -> bool:
     """Return whether the other half lacks writes that this node has."""
     is_ahead = work.mirror_state in (MirrorState.SENDING, MirrorState.PEER_DISKLESS)
     return has_mirror(work) and (is_ahead or work.only_copy_on == node)
+
+
+def out_of_sync_warning(works: Iterable[WorkReport]) -> str:
+    """Return a warning if the nodes' reports of one role show that its two copies differ, or else ""."""
+    worst = max(filter(has_mirror, works), key=lambda work: work.mirror_out_of_sync_kib, default=None)
+    if worst is None or not worst.mirror_out_of_sync_kib:
+        return ""
+    return (
+        f"the mirror {worst.mirror} of {worst.role} has {worst.mirror_out_of_sync_kib:,} KiB out of sync, "
+        "so the service reads different data in those blocks after a failover or switchover"
+    )

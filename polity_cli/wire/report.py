@@ -109,6 +109,8 @@ class WorkReport(NamedTuple):
     only_copy_on: str = ""
     only_copy_at: int = 0
     """The node with the only current copy, by the voters, and since when."""
+    mirror_out_of_sync_kib: int = 0
+    """How much data differs between two copies that are both up to date, as `drbdadm verify` has found."""
     mirror_disk_match: str = ""
     """Whether the attached disk is the one with the only current copy. Read it with `mirrors.disk_match`."""
     options: tuple[str, ...] = ()

@@ -13,7 +13,7 @@ from polity_cli.http.metrics import _mirrors
 from polity_cli.maintenance import objections
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.setup import mirrors
-from polity_cli.units.storage.mirror import marks
+from polity_cli.units.storage.mirror import drbd, marks
 from polity_cli.units.storage.mirror.findings import MirrorView, fields_of
 from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
 from polity_cli.wire.mirrors import has_only_copy
@@ -73,6 +73,28 @@ def test_a_copy_is_catching_up_until_it_could_take_over():
     assert "is catching up on db2: 99% done" in problem.text
     proven = report("standby", synced._replace(was_proven=True), Current.BOTH)
     assert not judged(service(held("db1")), db1=holder, db2=proven).problems
+
+
+@pytest.mark.parametrize(("disks", "kib"), [("UpToDate/UpToDate", 4096), ("UpToDate/Inconsistent", 0)])
+def test_blocks_count_as_out_of_sync_only_between_up_to_date_disks(monkeypatch, disks, kib):
+    status = f" 0: cs:VerifyS ro:Primary/Secondary ds:{disks} C r-----\n    ns:0 ep:1 wo:f oos:4096\n"
+    monkeypatch.setattr(drbd, "status", lambda: status)
+    assert drbd.observe(0).out_of_sync_kib == kib
+
+
+def test_out_of_sync_blocks_are_a_warning_and_leave_the_standby_eligible():
+    standby = report("standby", WHOLE._replace(out_of_sync_kib=4096), Current.BOTH)
+    (problem,) = judged(service(held("db1")), db1=report("up", WHOLE, Current.BOTH), db2=standby).problems
+    assert (problem.level, problem.kind) == ("warning", "degraded_mirror")
+    assert "4,096 KiB out of sync" in problem.text
+    assert not standby.mirror_obstacle
+
+
+def test_a_disk_that_does_not_match_the_mark_is_an_error_even_while_the_service_runs():
+    holder = report("up", ALONE._replace(is_primary=True), Current.UNCONFIRMED)
+    (problem,) = judged(service(held("db1")), db1=holder).problems
+    assert problem.level == "error"
+    assert "accept-loss web` on db1" in problem.hint
 
 
 def test_frozen_writes_are_an_error():

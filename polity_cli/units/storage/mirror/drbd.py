@@ -47,6 +47,8 @@ def observe(minor: int) -> Half:
     if found is None:
         return Half()
     progress = re.search(r"sync'ed: *(\d+)", block)
+    # While a copy is behind, the same counter only shows what the next resync will send.
+    differing = re.search(r"oos:(\d+)", block) if "ds:UpToDate/UpToDate" in block else None
     return Half(
         link=_link(found["link"]),
         disk=_disk_state(found["disk"]),
@@ -55,6 +57,7 @@ def observe(minor: int) -> Half:
         is_peer_primary=found["peer"] == "Primary",
         is_frozen=found["io"] == "s",
         synced_percent=int(progress[1]) if progress else 0,
+        out_of_sync_kib=int(differing[1]) if differing else 0,
     )
 
 

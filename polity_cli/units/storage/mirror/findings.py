@@ -31,6 +31,7 @@ def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object
         "mirror_obstacle": "" if view.may_promote else obstacle(view).text,
         "only_copy_on": view.only_copy_on,
         "only_copy_at": view.since_at,
+        "mirror_out_of_sync_kib": view.half.out_of_sync_kib,
         "mirror_disk_match": str(_disk_match(view.current)),
     }
 

@@ -64,7 +64,7 @@ class Keeper:
         earlier = self.view.half
         if half.was_proven != self._note.was_proven:
             self._save(self._note._replace(was_proven=half.was_proven))
-        if half._replace(synced_percent=0) != earlier._replace(synced_percent=0):
+        if half != earlier._replace(synced_percent=half.synced_percent, out_of_sync_kib=half.out_of_sync_kib):
             logger.debug("%s: DRBD shows %s", self.resource.name, half)
             self._changed_s = boottime_s()
         self._frozen_since_s = min(self._frozen_since_s, boottime_s()) if half.is_frozen else inf

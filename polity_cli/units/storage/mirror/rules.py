@@ -75,6 +75,8 @@ class Half(NamedTuple):
     """Whether the supervisor has had a proof of `is_proven`, and the disk has been up to date ever since."""
     has_asked: bool = False
     """Whether it has written QUESTIONED, and the disk has been up to date ever since."""
+    out_of_sync_kib: int = 0
+    """The data that DRBD knows to differ although both disks are up to date."""
 
     @property
     def is_connected(self) -> bool:
