@@ -12,7 +12,10 @@ _NEW_DISK = 'see "Replace a disk" in the manual. Never erase a disk that has the
 _WAIT = "keep both nodes up until that has finished"
 _WORDS: dict[str, tuple[str, str]] = {
     MirrorState.FROZEN: ("has frozen the writes on {node}", "restore the link, or that node's quorum"),
-    MirrorState.DOWN: ("is not up on {node}", "its disk may have failed: see the kernel's log there"),
+    MirrorState.DOWN: (
+        "is not up on {node}",
+        "a drained node leaves it down until the undrain. Otherwise see `journalctl -k` there",
+    ),
     MirrorState.DISKLESS: ("has lost its disk on {node}", _NEW_DISK),
     MirrorState.PEER_DISKLESS: ("has a disk only on {node}", _NEW_DISK),
     MirrorState.DISCONNECTED: (

@@ -92,6 +92,7 @@ class Storage(ABC):
     def check_holder(self, access: Access) -> Condition:
         """Keep the storage. Unfit stops the members, unless they are pinned.
 
+        A failure to inspect the storage must be returned as a flaw, so that a healthy service keeps running.
         A program that has inherited running members calls this without `take`.
         """
 

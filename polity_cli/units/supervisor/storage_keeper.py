@@ -184,6 +184,9 @@ class StorageKeeper:
         except (Unfit, OSError) as error:
             hint = error.hint if isinstance(error, Unfit) else _HINT
             condition = Condition(unfit=Flaw(Effect.UNFIT, str(error), hint))
+            if self._storage is None and shift.duty is _StorageDuty.HOLD and shift.result.is_done:
+                # Failing to look up the storage after a reload says nothing about the running service.
+                condition = Condition(flaws=(Flaw(Effect.DOUBTFUL, str(error), hint),))
             if shift.duty in (_StorageDuty.STAND_BY, _StorageDuty.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:

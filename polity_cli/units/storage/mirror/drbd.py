@@ -2,8 +2,8 @@
 
 import re
 
+from polity_cli.errors import Unfit
 from polity_cli.system import systemd
-from polity_cli.system.unit_files import read
 from polity_cli.units.storage.devices import program
 from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 
@@ -17,8 +17,17 @@ _DEVICE = re.compile(
 
 
 def status() -> str:
-    """Return the kernel's text, which costs no process, and waits for no lock that a promotion holds."""
-    return read(_STATUS)
+    """Return the kernel's text, or "" if the module is not loaded. Raises Unfit if the state is unknown.
+
+    This starts no process, and waits for no lock that a promotion holds.
+    """
+    try:
+        with open(_STATUS) as file:
+            return file.read()
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise Unfit(f"the state of DRBD cannot be read: {error}", hint="see `journalctl -k`") from None
 
 
 def run(name: str, *words: str, timeout_s: float = _ANSWER_S) -> str:

@@ -74,6 +74,11 @@ def unidentified(resource: str, error: str) -> Flaw:
     )
 
 
+def unsaved_note(resource: str, error: str) -> Flaw:
+    """Describe a failure to write the note that the handler needs."""
+    return Flaw(Effect.DOUBTFUL, f"polity cannot save the state of {resource}: {error}", "check `df /run`")
+
+
 def _cause(view: MirrorView) -> str:
     name = view.resource
     half = view.half

@@ -6,6 +6,7 @@ all that it needs from a note of the supervisor, which also outlasts that proces
 
 import json
 import os
+from glob import glob
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -41,6 +42,9 @@ class Note(NamedTuple):
         os.makedirs(FOLDER, exist_ok=True)
         files.replace(f"{FOLDER}/{self.resource}", json.dumps(self._asdict()).encode(), 0o644)
 
+    def delete(self) -> None:
+        os.unlink(f"{FOLDER}/{self.resource}")
+
     @staticmethod
     def load(resource: str) -> "Note":
         """Raises Unfit."""
@@ -49,6 +53,13 @@ class Note(NamedTuple):
             raise Unfit(f"no service with --fence disk has used the resource {resource!r} since the boot")
         data = json.loads(text)
         return Note(*(data[field] for field in Note._fields))
+
+
+def all_notes() -> list[Note]:
+    """Return the notes that supervisors have written since the boot, the latest first."""
+    paths = [path for path in glob(f"{FOLDER}/*") if not path.endswith(".new")]
+    paths.sort(key=os.path.getmtime, reverse=True)
+    return [Note.load(os.path.basename(path)) for path in paths]
 
 
 def was_proven(resource: str) -> bool:

@@ -4,11 +4,21 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.client.client import Client
+from polity_cli.client.drains import is_drained
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
-from polity_cli.units.storage.mirror import drbd, handler, identity, marks, peer, rules
+from polity_cli.units.storage.mirror import (
+    configuration,
+    drbd,
+    handler,
+    identity,
+    marks,
+    peer,
+    resources,
+    rules,
+)
 from polity_cli.units.storage.mirror.findings import MirrorView
 from polity_cli.units.storage.mirror.handler import Note
 from polity_cli.units.storage.mirror.marks import Copy
@@ -25,6 +35,8 @@ _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
 """A connection that lasts from one check to the next was accepted by both halves."""
+_MANUAL_COMMAND_S = 1.5
+"""`drbdadm up` and `down` pass through the state StandAlone, and fail if polity connects at that moment."""
 
 
 class Keeper:
@@ -34,8 +46,12 @@ class Keeper:
         self.repair_error = ""
         self.identity_error = ""
         self._note = Note(resource.name, resource.minor, "", role)
+        self.note_error = ""
+        self._has_been_up = False
+        """Whether the resource has been up since the boot. The note is in /run, so it shows that too."""
         with suppress(Unfit):
             noted = Note.load(resource.name)
+            self._has_been_up = True
             self._note = self._note._replace(disk_id=noted.disk_id, was_proven=noted.was_proven)
         self._identified: tuple[str, DiskState, MirrorLink] | None = None
         """The attached disk and the state of DRBD when the disk's ID was last read."""
@@ -59,10 +75,10 @@ class Keeper:
         return bool(self._note.disk_id)
 
     def observe(self) -> Half:
-        """Return the state of DRBD now. Raises OSError."""
+        """Return the state of DRBD now, without accessing the disk or the configuration. Raises Unfit."""
         half = self._with_proof(drbd.observe(self.resource.minor))
         earlier = self.view.half
-        if half.was_proven != self._note.was_proven:
+        if half.was_proven != self._note.was_proven or self.note_error:
             self._save(self._note._replace(was_proven=half.was_proven))
         if half != earlier._replace(synced_percent=half.synced_percent, out_of_sync_kib=half.out_of_sync_kib):
             logger.debug("%s: DRBD shows %s", self.resource.name, half)
@@ -89,12 +105,13 @@ class Keeper:
         if half.disk is DiskState.DISKLESS:
             self.identity_error = ""
         elif state != self._identified or self.identity_error:
+            self._has_been_up = True
             disk_id = self._read_disk_id()
             if disk_id != self._note.disk_id:
                 self._has_asked = False
                 self._proven_since_s = inf
                 self._save(self._note._replace(disk_id=disk_id, was_proven=False))
-            elif self._identified is None:
+            else:
                 self._save(self._note)
             half = self.observe()
         self._identified = state
@@ -111,8 +128,15 @@ class Keeper:
         return disk_id
 
     def _save(self, note: Note) -> None:
-        note.save()
         self._note = note
+        try:
+            note.save()
+            self.note_error = ""
+        except OSError as error:
+            self.note_error = str(error)
+            # The handler must not act on an outdated note. Without one it refuses, and `may_thaw` steps in.
+            with suppress(OSError):
+                note.delete()
 
     def check(self, client: Client, *, is_working: bool) -> MirrorView:
         """Do what is due. Without a quorum the halves still connect, but none discards anything."""
@@ -120,12 +144,19 @@ class Keeper:
         if half.is_connected:
             self._may_discard = False
             self.repair_error = ""
-        if not half.is_connected and boottime_s() >= self._repaired_s + _DEGRADED_S:
+        if self._is_repair_due():
             self._repair(client, is_working=is_working)
         elif self._is_reading_due():
             with suppress(PolityError):
                 self.update_mark(client, is_working=is_working)
         return self.view
+
+    def _is_repair_due(self) -> bool:
+        half = self.view.half
+        now_s = boottime_s()
+        if half.link is MirrorLink.STANDALONE and now_s < self._changed_s + _MANUAL_COMMAND_S:
+            return False
+        return not half.is_connected and now_s >= self._repaired_s + _DEGRADED_S
 
     def _is_reading_due(self) -> bool:
         now_s = boottime_s()
@@ -156,7 +187,7 @@ class Keeper:
 
     def _repair(self, client: Client, *, is_working: bool) -> None:
         try:
-            if self.view.half.link is MirrorLink.DOWN:
+            if self.view.half.link is MirrorLink.DOWN and not self._stays_down(client):
                 self._bring_up()
             self._adjust_connection(*self._read_evidence(client, is_working=is_working))
             self.repair_error = ""
@@ -165,10 +196,43 @@ class Keeper:
         self._repaired_s = boottime_s()
         self.observe()
 
+    def _stays_down(self, client: Client) -> bool:
+        """Return whether the operator may have taken the resource down to work on a drained node."""
+        if not self._has_been_up:
+            return False
+        try:
+            with client.session(limit_s=QUERY_TIMEOUT_S) as session:
+                return is_drained(session, session.node, Deadline(QUERY_TIMEOUT_S))
+        except PolityError:
+            return True
+
     def _bring_up(self) -> None:
         # `up` and `adjust` do nothing while the link's address is missing, as without a carrier.
-        for step in ("new-resource", "new-minor", "attach"):
-            self.administer(step)
+        self._register()
+        try:
+            self.administer("attach")
+        except Unfit:
+            # If the disk has grown since the last resize, its metadata must first move to the new end.
+            with suppress(Unfit):
+                self.administer("check-resize")
+            self.administer("attach")
+
+    def _register(self) -> None:
+        """Create the resource if it is missing, and record which file drbdadm reads for its handlers."""
+        self.administer("new-resource")
+        self.administer("new-minor")
+
+    def reconfigure(self, resource: Resource) -> None:
+        """Use a newly read configuration, and make DRBD's handlers use the same file. Raises Unfit."""
+        if (resource.name, resource.minor) != (self.resource.name, self.resource.minor):
+            raise Unfit(
+                f"the name or device of DRBD's resource {self.resource.name} has changed",
+                hint="undo that change, or complete it on both nodes and run `polity service reload`",
+            )
+        self.resource = resource
+        is_up = self.observe().link is not MirrorLink.DOWN
+        if is_up and configuration.is_fallback_registered(resource.name) != bool(resource.fallback):
+            self._register()
 
     def _read_evidence(self, client: Client, *, is_working: bool) -> tuple[Current, PeerCopy]:
         """Find out who has the current copy. Without a quorum, only the reasons to stay apart persist."""
@@ -202,7 +266,10 @@ class Keeper:
 
     def disconnect(self) -> None:
         """Drop the connection by force, because DRBD otherwise outdates this copy. Raises Unfit."""
-        self.administer("disconnect", "--force")
+        try:
+            self.administer("disconnect", "--force")
+        except Unfit:  # a demotion depends on this, and drbdsetup needs no configuration
+            drbd.run("drbdsetup", "disconnect", *resources.endpoints(self.resource), "--force")
 
     def may_thaw(self, client: Client) -> bool:
         """Return whether a quorum would let the frozen writes complete. Stand in for an overdue handler."""
@@ -220,7 +287,8 @@ class Keeper:
         """Run a command of drbdadm, and log it unless it keeps failing. Raises Unfit."""
         if not self.repair_error:
             logger.info("runs `drbdadm %s %s`", " ".join(words), self.resource.name)
-        drbd.run("drbdadm", *words, self.resource.name)
+        options = configuration.drbdadm_options(self.resource.fallback)
+        drbd.run("drbdadm", *words, *options, self.resource.name)
 
     def command(self, name: str, *options: str) -> None:
         """Run a command of drbdsetup, which works even while DRBD's files have an error. Raises Unfit."""

@@ -4,16 +4,23 @@ import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.units.members.disks import SYSTEM_PATH
 from polity_cli.units.storage import devices
-from polity_cli.units.storage.mirror import drbd
+from polity_cli.units.storage.mirror import configuration, drbd, handler
+from polity_cli.units.storage.mirror.configuration import ConfigSection, Fallback
 from polity_cli.wire.ties import Effect, Flaw
 
-_TOKEN = re.compile(r'"(?:\\.|[^"\\])*"|#.*|[{};]|[^\s{};]+')
 _HANDLER = re.compile(r"(\S*polity) service fence-peer")
+_RESETS_MACHINE = re.compile(r"sysrq-trigger|(?<![\w.-])(reboot|halt|poweroff|shutdown)(?![\w./-])")
+_HANDLER_NAMES = (
+    *("pri-on-incon-degr", "pri-lost-after-sb", "pri-lost", "local-io-error", "unfence-peer", "out-of-sync"),
+    *("initial-split-brain", "split-brain", "before-resync-source", "before-resync-target"),
+    "after-resync-target",
+)
 _OTHER_FENCES = "see the manual's recipe for a mirrored disk, or choose another fence"
 
 
@@ -37,24 +44,6 @@ _NEEDS = (
 )
 
 
-class _Section(NamedTuple):
-    """A pair of braces in drbd.conf(5)."""
-
-    title: list[str]
-    statements: list[list[str]]
-    sections: list["_Section"]
-
-    def named(self, *keywords: str) -> list["_Section"]:
-        return [section for section in self.sections if section.title[0] in keywords]
-
-    def options(self) -> dict[str, str]:
-        """Return the options at any depth. An inner one overrides an outer one."""
-        options = {name: " ".join(values) or "yes" for name, *values in self.statements}
-        for section in self.sections:
-            options |= section.options()
-        return options
-
-
 class Resource(NamedTuple):
     """A volume of a resource, as the files describe it for this node."""
 
@@ -63,15 +52,18 @@ class Resource(NamedTuple):
     options: Mapping[str, str]
     is_simple: bool
     """Whether the resource has two hosts and one volume."""
+    fallback: Fallback | None = None
+    """Set while drbdadm rejects the file of another resource."""
 
     @property
     def asks_polity(self) -> bool:
-        handler = _HANDLER.fullmatch(self.options.get("fence-peer", ""))
-        return handler is not None and shutil.which(handler[1], path=SYSTEM_PATH) is not None
+        command = _HANDLER.fullmatch(self.options.get("fence-peer", ""))
+        return command is not None and shutil.which(command[1], path=SYSTEM_PATH) is not None
 
     def is_at(self, device: str) -> bool:
-        own = (f"/dev/drbd{self.minor}", self.options["device"].split()[0])
-        return device in own or f"{device}/".startswith(f"/dev/drbd/by-res/{self.name}/")
+        own = {f"/dev/drbd{self.minor}", self.options.get("device", "").partition(" ")[0]}
+        is_named = device in own or os.path.realpath(device) in own
+        return is_named or f"{device}/".startswith(f"/dev/drbd/by-res/{self.name}/")
 
 
 def devices_below(source: str) -> list[str]:
@@ -88,14 +80,55 @@ def devices_below(source: str) -> list[str]:
 def find(device: str) -> Resource:
     """Return the resource of a device. Raises Unfit."""
     host = os.uname().nodename
-    dump = drbd.run("drbdadm", "dump", "--dry-run")  # or else it fails while an address is missing
-    for resource in _resources(_parse(dump), host):
+    config, fallback = _read_files(device)
+    for resource in _resources(config, host):
         if resource.is_at(device):
-            return resource
+            return resource._replace(fallback=fallback)
     raise Unfit(
         f"no resource of DRBD has {device} in a section `on {host}`",
         hint="compare the mount with `drbdadm dump`, and name the device as /dev/drbdN",
     )
+
+
+def _read_files(device: str) -> tuple[ConfigSection, Fallback | None]:
+    try:
+        return configuration.in_files(), None
+    except Unfit as error:
+        with suppress(Unfit, OSError):
+            fallback = Fallback(configuration.write_fallback(device, _name_of(device)), str(error))
+            return configuration.in_files(fallback), fallback
+        raise Unfit(
+            str(error), hint="correct DRBD's configuration, and check it with `drbdadm dump`"
+        ) from None
+
+
+def _name_of(device: str) -> str:
+    """Return the name of a device's resource without reading DRBD's files, or ""."""
+    if by_name := re.match(r"/dev/drbd/by-res/([^/]+)", device):
+        return by_name[1]
+    running = find_running(device)
+    return running.name if running else ""
+
+
+def find_running(device: str) -> Resource | None:
+    """Return a device's resource, without options, from the kernel or else from a supervisor's note."""
+    return next((resource for resource in _running() if resource.is_at(device)), None)
+
+
+def _running() -> Iterator[Resource]:
+    with suppress(Unfit):
+        for section in configuration.in_kernel().named("resource"):
+            if minor := re.search(r"minor (\d+)", section.options().get("device", "")):
+                yield Resource(section.title[1], int(minor[1]), {}, is_simple=True)
+    for note in handler.all_notes():
+        yield Resource(note.resource, note.minor, {}, is_simple=True)
+
+
+def endpoints(resource: Resource) -> list[str]:
+    """Return the local and the remote address of the connection, as drbdsetup takes them. Raises Unfit."""
+    section = _kernel_section(resource)
+    hosts = [*section.named("_this_host"), *section.named("_remote_host")]
+    return [host.options().get("address", "").replace(" ", ":") for host in hosts]
 
 
 def find_supported(sources: Sequence[str]) -> Resource:
@@ -121,16 +154,61 @@ def flaws(resource: Resource) -> Iterator[Flaw]:
     """Yield what keeps DRBD from asking polity, now or after a boot. Raises Unfit."""
     adjust = f"run `drbdadm adjust {resource.name}`"
     lines = _lacking_lines({"fencing": "dont-care", **resource.options})
+    command = f"{shutil.which('polity') or 'polity'} service fence-peer"
     if not resource.asks_polity:
-        lines.append(f'handlers {{ fence-peer "{shutil.which("polity") or "polity"} service fence-peer"; }}')
+        lines.append(f'handlers {{ fence-peer "{command}"; }}')
     if lines:
+        text = f"DRBD's resource {resource.name} lacks `{' '.join(lines)}`"
         hint = (
-            "merge that into its file in /etc/drbd.d on both nodes, with one section of each name, and "
-            f"{adjust}. From then until `add` succeeds, a lost link freezes the writes"
+            "merge the missing lines into the file in /etc/drbd.d on both nodes, with one section of each "
+            f"name, and {adjust}. From then until `add` succeeds, a lost link freezes the writes"
         )
-        yield Flaw(Effect.UNFIT, f"DRBD's resource {resource.name} lacks `{' '.join(lines)}`", hint)
+        if "fence-peer" in resource.options and not resource.asks_polity:
+            text += f": DRBD runs `{resource.options['fence-peer']}` instead"
+            hint = f"delete that `fence-peer` or `outdate-peer` line, since only the first one counts; {hint}"
+        yield Flaw(Effect.UNFIT, text, hint)
     elif lines := _lacking_lines(_options_in_force(resource)):
         yield Flaw(Effect.UNFIT, f"DRBD runs {resource.name} without `{' '.join(lines)}`", adjust)
+
+
+def warnings(resource: Resource) -> Iterator[Flaw]:
+    """Yield the settings and errors that are risky, but do not prevent a failover. Raises Unfit."""
+    name = resource.name
+    yield from errors_elsewhere(resource)
+    in_force = _options_in_force(resource)
+    for option in ("disk-flushes", "md-flushes"):
+        if "no" in (resource.options.get(option), in_force.get(option)):
+            yield Flaw(
+                Effect.DOUBTFUL,
+                f"DRBD's resource {name} has `{option} no`, so a power failure can lose confirmed writes "
+                "unless the disk's write cache is battery-backed",
+                f"remove that setting from /etc/drbd.d, and run `drbdadm adjust {name}`",
+            )
+    if "become-primary-on" in resource.options:
+        yield Flaw(
+            Effect.DOUBTFUL,
+            f"DRBD's resource {name} has `become-primary-on`, so drbd.service can promote a node "
+            "that does not hold the role",
+            "remove that setting from /etc/drbd.d",
+        )
+    for event in _HANDLER_NAMES:
+        if _RESETS_MACHINE.search(resource.options.get(event, "")):
+            yield Flaw(
+                Effect.DOUBTFUL,
+                f"the `{event}` handler of DRBD's resource {name} reboots or halts the machine, "
+                "which stops all its services",
+                "remove that command from the handler in /etc/drbd.d; polity does not need it",
+            )
+
+
+def errors_elsewhere(resource: Resource) -> Iterator[Flaw]:
+    """Yield the error in another resource's file, if there is one."""
+    if resource.fallback:
+        yield Flaw(
+            Effect.DOUBTFUL,
+            f"DRBD's configuration has an error unrelated to {resource.name}: {resource.fallback.error}",
+            f"correct that file, and check with `drbdadm dump`. {resource.name} can still fail over",
+        )
 
 
 def guards_itself(resource: Resource) -> bool:
@@ -147,11 +225,14 @@ def effective_options(resource: Resource) -> dict[str, str]:
 
 def _options_in_force(resource: Resource) -> dict[str, str]:
     """Return the kernel's options. It has none for a disk or a connection that is not set up."""
-    shown = _parse(drbd.run("drbdsetup", "show", "all", "--show-defaults")) if drbd.status() else _parse("")
-    for section in shown.named("resource"):
+    return _kernel_section(resource).options()
+
+
+def _kernel_section(resource: Resource) -> ConfigSection:
+    for section in configuration.in_kernel().named("resource"):
         if section.title[1] == resource.name:
-            return section.options()
-    return {}
+            return section
+    return ConfigSection([], [], [])
 
 
 def _lacking_lines(options: Mapping[str, str]) -> list[str]:
@@ -162,10 +243,11 @@ def _lacking_lines(options: Mapping[str, str]) -> list[str]:
     return [f"{section} {{ {' '.join(lines)} }}" for section, lines in lacking.items()]
 
 
-def _resources(config: _Section, host: str) -> Iterator[Resource]:
+def _resources(config: ConfigSection, host: str) -> Iterator[Resource]:
     for resource in config.named("resource"):
         shared: dict[str, str] = {}
-        for section in (*config.named("common"), *resource.named("options", "net", "disk", "handlers")):
+        sections = resource.named("options", "net", "disk", "startup", "handlers")
+        for section in (*config.named("common"), *sections):
             shared |= section.options()
         hosts = resource.named("on")
         for own in (section for section in hosts if host in section.title[1:]):
@@ -175,23 +257,3 @@ def _resources(config: _Section, host: str) -> Iterator[Resource]:
                 options = shared | volume.options()
                 if minor := re.search(r"minor (\d+)", options.get("device", "")):
                     yield Resource(resource.title[1], int(minor[1]), options, is_simple)
-
-
-def _parse(text: str) -> _Section:
-    """Read the output of `drbdadm dump` or `drbdsetup show`, which have checked the syntax."""
-    open_sections = [_Section([], [], [])]
-    words: list[str] = []
-    for token in _TOKEN.findall(text):
-        if token == "{":
-            section = _Section(words, [], [])
-            open_sections[-1].sections.append(section)
-            open_sections.append(section)
-            words = []
-        elif token == ";":
-            open_sections[-1].statements.append(words)
-            words = []
-        elif token == "}":
-            open_sections.pop()
-        elif not token.startswith("#"):
-            words.append(token.strip('"'))
-    return open_sections[0]

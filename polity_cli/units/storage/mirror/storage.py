@@ -5,11 +5,12 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
+from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
@@ -21,6 +22,7 @@ from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
 from polity_cli.wire.ties import Effect, Flaw
 
+_DRBD_HINT = "see `drbdadm dump` and the kernel's log"
 _PROMOTION_S = 60.0
 """DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
 _PREEMPT_S = 15.0
@@ -31,6 +33,8 @@ _STALLED_S = 5.0
 """Frozen writes are reported after this time. The handler usually needs a fraction of it."""
 _LEAVE_S = 10.0
 """How long a shutdown waits for the peer."""
+_CONFIGURATION_S = 10.0
+"""Between two readings of DRBD's files. A new error in them breaks the handlers until the next reading."""
 
 
 class MirrorStorage(Storage):
@@ -45,6 +49,8 @@ class MirrorStorage(Storage):
     def __init__(self, definition: Definition, mirrored: Sequence[str]) -> None:
         self._definition = definition
         self._mirrored = mirrored
+        self._configuration_flaw: Flaw | None = None
+        self._next_reading_s = -inf
 
     def resource(self) -> Resource:
         """Read DRBD's files. Raises Unfit."""
@@ -52,7 +58,26 @@ class MirrorStorage(Storage):
 
     @cached_property
     def _keeper(self) -> Keeper:
-        return Keeper(self.resource(), self._definition.role)
+        try:
+            resource = self.resource()
+        except Unfit:
+            # Watching, thawing and demoting a resource that is up needs no configuration.
+            running = resources.find_running(self._mirrored[0])
+            if running is None:
+                raise
+            resource = running
+        return Keeper(resource, self._definition.role)
+
+    def _read_configuration(self, *, force: bool = False) -> None:
+        keeper = self._keeper
+        if boottime_s() < self._next_reading_s and not force:
+            return
+        try:
+            keeper.reconfigure(resources.find(self._mirrored[0]))
+            self._configuration_flaw = None
+        except Unfit as error:
+            self._configuration_flaw = Flaw(Effect.UNFIT, str(error), error.hint)
+        self._next_reading_s = boottime_s() + _CONFIGURATION_S
 
     # For commands and the inspection
 
@@ -66,11 +91,13 @@ class MirrorStorage(Storage):
                 f"{resource.name} is primary on {node}, and polity cannot tell whether that copy is current",
                 hint="connect both halves with their disks first; /proc/drbd shows their state",
             )
-        return []
+        return [f"{flaw.text}; {flaw.hint}" for flaw in resources.warnings(resource)]
 
     def flaws(self) -> Iterator[Flaw]:
         try:
-            yield from resources.flaws(self.resource())
+            resource = self.resource()
+            yield from resources.flaws(resource)
+            yield from resources.warnings(resource)
         except Unfit as error:
             yield Flaw(Effect.UNFIT, str(error), error.hint)
 
@@ -112,17 +139,26 @@ class MirrorStorage(Storage):
 
     def check_standby(self, client: Client) -> Condition:
         self.release(client)  # a half that a person has promoted would keep the holder from starting
+        self._read_configuration()
         view = self._keeper.check(client, is_working=False)
-        condition = self._condition(is_fit=view.may_promote)
-        if view.may_promote and not self._keeper.is_disk_known:
-            return condition._replace(unfit=findings.unidentified(view.resource, self._keeper.identity_error))
-        return condition
+        return self._condition(self._local_obstacle() if view.may_promote else findings.obstacle(view))
+
+    def _local_obstacle(self) -> Flaw | None:
+        """Return why the handler could not record a promotion of this node, if there is a reason."""
+        keeper = self._keeper
+        if keeper.note_error:
+            return findings.unsaved_note(keeper.resource.name, keeper.note_error)
+        if not keeper.is_disk_known:
+            return findings.unidentified(keeper.resource.name, keeper.identity_error)
+        return self._configuration_flaw
 
     def take(self, access: Access, *, is_in_use: bool) -> None:
         keeper = self._keeper
-        keeper.resource = resources.find(self._mirrored[0])
-        for flaw in resources.flaws(keeper.resource):
-            raise Unfit(flaw.text, hint=flaw.hint)
+        self._read_configuration(force=True)
+        if not is_in_use:  # `add` has just checked the settings of a service that it adopts
+            flaw = self._configuration_flaw or next(resources.flaws(keeper.resource), None)
+            if flaw:
+                raise Unfit(flaw.text, hint=flaw.hint)
         deadline = Deadline(_PROMOTION_S)
         patience = Deadline(_PREEMPT_S)
         while True:
@@ -145,12 +181,15 @@ class MirrorStorage(Storage):
     def check_holder(self, access: Access) -> Condition:
         try:
             keeper = self._keeper
-        except Unfit as error:  # an error in DRBD's files is no reason to stop inherited members
-            return Condition(flaws=(Flaw(Effect.DOUBTFUL, str(error), error.hint),))
-        view = keeper.check(access.client, is_working=True)
+            self._read_configuration()
+            view = keeper.check(access.client, is_working=True)
+        except (Unfit, OSError) as error:  # DRBD itself freezes the writes if they become unsafe
+            text = f"polity cannot check the mirror: {error}"
+            return Condition(flaws=(Flaw(Effect.DOUBTFUL, text, _DRBD_HINT),))
         if keeper.frozen_s >= _STALLED_S:
             keeper.may_thaw(access.client)
-        return self._condition(is_fit=view.current is None or not rules.must_stop(view.current, view.half))
+        must_stop = view.current is not None and rules.must_stop(view.current, view.half)
+        return self._condition(findings.obstacle(view) if must_stop else None)
 
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:
         keeper = self._keeper
@@ -192,17 +231,19 @@ class MirrorStorage(Storage):
         if not self._keeper.observe().is_primary:
             drbd.run("drbdsetup", "down", self._keeper.resource.name, timeout_s=_LEAVE_S)
 
-    def _condition(self, *, is_fit: bool) -> Condition:
+    def _condition(self, unfit: Flaw | None) -> Condition:
         keeper = self._keeper
-        flaws = []
+        flaws = [self._configuration_flaw] if self._configuration_flaw else []
+        if not flaws:
+            flaws += resources.errors_elsewhere(keeper.resource)
         if keeper.repair_error:
-            flaws.append(
-                Flaw(Effect.DOUBTFUL, keeper.repair_error, "see `drbdadm dump` and the kernel's log")
-            )
+            flaws.append(Flaw(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
+        if keeper.note_error:
+            flaws.append(findings.unsaved_note(keeper.resource.name, keeper.note_error))
         if keeper.identity_error:
             flaws.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
         return Condition(
             flaws=tuple(flaws),
             fields=findings.fields_of(keeper.view, is_stalled=keeper.frozen_s >= _STALLED_S),
-            unfit=None if is_fit else findings.obstacle(keeper.view),
+            unfit=unfit,
         )
