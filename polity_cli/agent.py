@@ -33,6 +33,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.record_follower import RecordFollower
+from polity_cli.membership.tag_keeper import VoterTagKeeper
 from polity_cli.membership.tending import ElectorateTender
 from polity_cli.reports.board import Board
 from polity_cli.reports.inspector import Inspector
@@ -112,10 +113,12 @@ class _Part:
 class Agent:
     """The service. The thread that calls `run` only votes, so that voting never waits for other work.
 
-    `load_settings` reads the configuration again.
+    `load_settings` reads the configuration again. With `sets_voter_tag`, the agent marks its node as a voter.
     """
 
-    def __init__(self, settings: Settings, load_settings: Callable[[], Settings]) -> None:
+    def __init__(
+        self, settings: Settings, load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
+    ) -> None:
         self._settings = settings
         self._load_settings = load_settings
         self._node: str | None = None
@@ -128,6 +131,8 @@ class Agent:
         self._tender = ElectorateTender(settings, self._client, self._stopping, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
+        self._sets_voter_tag = sets_voter_tag
+        self._tag_keeper: VoterTagKeeper | None = None
         self._votes = True
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
@@ -309,6 +314,8 @@ class Agent:
 
     def _note_new_members(self) -> None:
         self._tender.on_new_members()
+        if self._tag_keeper is not None:
+            self._tag_keeper.check_soon()
         if self._exchange is not None:
             self._exchange.poll_soon()
 
@@ -327,8 +334,10 @@ class Agent:
             self._open_voter(node)
         assert self._ledger is not None
         assert self._voter is not None
+        if self._sets_voter_tag and self._tag_keeper is None:
+            self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
-        self._set_votes(self._voter.votes(partial(self._tag.is_set, client)))
+        self._set_votes(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node)
         status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
@@ -342,6 +351,13 @@ class Agent:
             watcher.wake_up.wake_for_all()  # events may have been missed
         if http := self._http:
             http.start_answering(node, self._ledger.path)
+
+    def _start_tag_keeper(self, serf: SerfClient, node: str) -> None:
+        """Set the voter tag. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
+        keeper = VoterTagKeeper(self._settings.namespace, node)
+        keeper.ensure_tag(serf)
+        self._tag_keeper = keeper
+        start_thread("voter tag", keeper.run, self._connect, self._stopping)
 
     def _open_voter(self, node: str) -> None:
         """Open and check the ledger, and start the two threads that write beside the voter."""
@@ -491,13 +507,13 @@ class Agent:
         return connect_to_serf(self._settings)
 
 
-def serve(load_settings: Callable[[], Settings]) -> None:
+def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False) -> None:
     """Set this process up as a service, and run an agent in it."""
     settings = load_settings()
     log_to_stderr("polity agent")
     end_on_shortage()
     leave_no_lock_file()
-    agent = Agent(settings, load_settings)
+    agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag)
     agent.run()
     if not agent.is_terminated:
         # From here on a stop signal ends the process, and a further HUP waits for the next agent.

@@ -26,6 +26,7 @@ from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Outcome, Purpose
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
 from polity_cli.consensus.tenure import Tenure, check_role
@@ -305,7 +306,14 @@ class Polity:
         raises SlotTaken. Digits in slots are compared as numbers. If this node holds the role already, check
         the tenure's `slot`. The `reason` has up to 100 bytes and appears in `query_log`.
         """
-        elect = partial(elect_or_found, retry=wait, quorum_func=self.quorum_func, slot=slot, reason=reason)
+        elect = partial(
+            elect_or_found,
+            retry=wait,
+            quorum_func=self.quorum_func,
+            slot=slot,
+            reason=reason,
+            default_rule=SimpleMajority,
+        )
         return self._start(Purpose.ELECT, elect, role, timeout_s)
 
     def run_recall_election(

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection
 from typing import TypeVar
 
 from polity_cli.client.broadcast import Broadcaster, Replied
+from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
@@ -14,7 +15,6 @@ from polity_cli.consensus.listing import Listing
 from polity_cli.consensus.survey import Head
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.hints import Hint
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, Received
 from polity_cli.wire import codec, electorate_codec
@@ -64,14 +64,14 @@ def learn_electorate(
         )
     if unfounded:
         return None
+    members = voters.network.members()
+    if not any(node.votes for node in members):
+        raise NoQuorum(
+            f"{NOBODY_ANSWERED}: Serf shows no node that is set up as a voter",
+            hint=f"{missing_voters_hint(members)}. If voters are running, check their POLITY_NAMESPACE",
+        )
     raise NoQuorum(
-        NOBODY_ANSWERED,
-        hint="check with `polity doctor` that voters run (the hook in Serf's configuration, or an "
-        "agent), and "
-        + Hint(
-            "that --namespace (POLITY_NAMESPACE) is theirs",
-            for_library="that namespace= (POLITY_NAMESPACE) is theirs",
-        ),
+        NOBODY_ANSWERED, hint="run `polity doctor` on the voters, which checks their agent or hook"
     )
 
 

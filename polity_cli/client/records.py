@@ -8,6 +8,7 @@ from contextlib import suppress
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster, two_polities
 from polity_cli.client.local import entered_record
+from polity_cli.client.setup_hints import JOIN_HINT, missing_voters_hint
 from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
@@ -19,11 +20,6 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
 
 _ROLL_CALL_S = 1.0
-
-JOIN_HINT = (
-    "run `polity join ADDRESS` on the missing voters. Only in a new cluster that shall have one voter, run "
-    "`polity found --expect 1 --min-votes 1`"
-)
 
 
 class ElectorateRecords:
@@ -90,12 +86,11 @@ class ElectorateRecords:
         if len(answered) == 1:
             return NotFounded(
                 f"no polity is known to {answered[0]}, and Serf shows no other voter",
-                hint="if the cluster has a polity, wait until `serf members` shows its voters; otherwise "
-                "run `polity join ADDRESS` on the missing voters, or `polity found` after a set-up by hand",
+                hint=missing_voters_hint(members),
             )
         return NotFounded(
             "nobody has founded a polity here",
-            hint="found it with `polity found`; the first election or run does so too",
+            hint="the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
         )
 
     def reread(self, known: Electorate) -> Electorate:

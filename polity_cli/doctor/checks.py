@@ -148,9 +148,8 @@ def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Find
     if node in tagged:
         return Finding("tag", OK, f"{node} has {tag}")
     advice = tag_obstacle(settings) or (
-        "to make it a voter, run `polity join ADDRESS --vote`, or give serf the output of "
-        f"`polity serf-config{namespace_words(settings.namespace)}` as a -config-file and restart serf. "
-        "If serf has a tags_file, add --no-tag and set the tag with `serf tags -set`"
+        f"to make it a voter, start `polity agent --vote{namespace_words(settings.namespace)}`. If polity "
+        "has set up this node's Serf, run `polity join ADDRESS --vote` instead"
     )
     if node in (enrolled_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):
         advice += f". If it shall vote no more, run `polity voters remove {shell_word(node)}`"

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from polity_cli.client.broadcast import two_polities
 from polity_cli.client.electorate import ask_for_electorate, roll_call
 from polity_cli.client.queries import NOBODY_ANSWERED
-from polity_cli.client.records import JOIN_HINT
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
+from polity_cli.client.setup_hints import JOIN_HINT
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
@@ -54,7 +54,10 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         if any(member.expects for member in members):
             advice = JOIN_HINT
         elif is_alone:
-            advice += f". But if this node belongs to a cluster, it must join that first: {_JOIN}"
+            advice = (
+                "to use polity on this machine alone, run `polity found --expect 1`. But if this node "
+                f"belongs to a cluster, it must join that first: {_JOIN}"
+            )
         yield Finding("electorate", WARN, "no polity is founded here", advice)
         return
     if electorate.is_joint:

@@ -6,6 +6,7 @@ from functools import partial
 from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
+from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.errors import NotFounded
 from polity_cli.system.clock import Deadline
@@ -26,9 +27,11 @@ def elect_or_found(
     spares_slot: bool = False,
     leased: bool = False,
     reason: str = "",
+    default_rule: QuorumRule | None = None,
 ) -> Outcome:
     """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards.
 
+    `default_rule` is as for `found`; the library passes `SimpleMajority`, the default of the Go package.
     Raises Drained if this node's ledger shows a drain, and a quorum confirms it. Only runs always ask.
     """
     check_unreserved(role)
@@ -50,5 +53,5 @@ def elect_or_found(
     except NotFounded:
         # Imported here to keep the code of founding, needed once per cluster, out of ordinary elections.
         from polity_cli.membership.founding import found  # noqa: PLC0415
-    found(session, deadline=deadline)
+    found(session, default_rule=default_rule, deadline=deadline)
     return elect()

@@ -3,9 +3,8 @@
 from collections.abc import Iterable, Mapping
 
 from polity_cli.client.founding import found_with, known_record, record_of_others
-from polity_cli.client.records import JOIN_HINT
 from polity_cli.client.session import Session
-from polity_cli.config.settings import namespace_words
+from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
@@ -15,13 +14,14 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
-from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import Node
+from polity_cli.transport.port import GOSSIP_TICK_S, Node
 from polity_cli.wire import electorate_codec
 
 _MIN_VOTERS = 3
+_AGENT_START_S = 3.0
+"""Enough for a `polity agent --vote &` on the previous line of a script to set its tag."""
 
 
 def found(
@@ -29,37 +29,25 @@ def found(
     *,
     expect: int | None = None,
     rule: QuorumRule | None = None,
+    default_rule: QuorumRule | None = None,
     deadline: Deadline,
 ) -> tuple[Electorate, bool]:
     """Found the polity with all members that have the voters' tag.
 
     Returns its record, and whether this call founded it. There must be at least `expect` voters; the
     default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init`
-    applies. Raises FoundingRefused, which names the nodes that do not answer or are in the way, and
-    OutcomeUnknown if the polity may be founded later.
+    applies, or else `default_rule`, or else a plain majority. Raises FoundingRefused, which names the nodes
+    that do not answer or are in the way, and OutcomeUnknown if the polity may be founded later.
     """
     known = known_record(session)
     if known is not None:
         return known, False
-    members = session.members()
+    members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
     candidates = future_voters(members)
-    # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node that
-    # has lost its ledger and sees no others must not found a second polity.
-    if rule is None and (planned := expected_voters(members)):
-        expect, rule = expect or max(planned, _MIN_VOTERS), rule_for(planned)
-    rule = rule or SimpleMajority
-    expected = max(rule.min_votes, _MIN_VOTERS) if expect is None else expect
-    if len(candidates) < max(1, expected):
-        names = ", ".join(node.name for node in candidates) or "none"
-        hint = (
-            f"wait until `serf members` shows the others, each with the tag {session.namespace}=voter (see "
-            f"`polity serf-config{namespace_words(session.namespace)}`). For a polity with fewer voters, "
-            + Hint("give a lower --expect and --min-votes", for_library="see `polity found --help`")
-        )
-        raise FoundingRefused(
-            f"founding needs at least {expected} voters, but Serf shows {len(candidates)}: {names}",
-            hint=JOIN_HINT if expected_voters(members) else hint,
-        )
+    planned = expected_voters(members)
+    if rule is None and planned:
+        rule = rule_for(min(planned, len(candidates)))
+    rule = rule or default_rule or rule_for(len(candidates))
     if len(candidates) > electorate_codec.MAX_VOTERS:
         raise BadInput(
             f"{len(candidates)} nodes have the voters' tag, {electorate_codec.MAX_VOTERS} can vote",
@@ -72,6 +60,30 @@ def found(
     if outcome.verdict is not BootstrapVerdict.ALREADY:
         raise error_of_founding(outcome, {node.name: node.status for node in candidates}, session.namespace)
     return record_of_others(session, deadline), False
+
+
+def _await_voters(
+    session: Session, expect: int | None, rule: QuorumRule | None, deadline: Deadline
+) -> tuple[Node, ...]:
+    """Return Serf's members once enough of them have the voter tag, or raise FoundingRefused.
+
+    This waits only if Serf has enough nodes, since some of them may just be starting their agents.
+    """
+    while True:
+        members = session.members()
+        candidates = future_voters(members)
+        # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node
+        # that has lost its ledger and sees no others must not found a second polity.
+        expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, _MIN_VOTERS)
+        if len(candidates) >= expected:
+            return members
+        if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):
+            break
+    text = "no node is set up as a voter yet"
+    if candidates:
+        names = ", ".join(node.name for node in candidates)
+        text = f"a new cluster needs at least {expected} voters, but Serf shows {len(candidates)}: {names}"
+    raise FoundingRefused(text, hint=missing_voters_hint(members))
 
 
 def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
@@ -144,7 +156,7 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
     return FoundingRefused(
         f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voters' "
         "tag must answer a founding",
-        hint="start the voter there; `polity doctor` on that node shows what is missing. If a node should "
-        f"not vote, remove its tag {namespace}=voter. If it is gone for good, remove the node from Serf with "
-        "`serf force-leave -prune NODE`",
+        hint="start `polity agent --vote` there, or run `polity doctor` there to see what is missing. If a "
+        f"node should not vote, remove its tag {namespace}=voter. If it is gone for good, remove it from "
+        "Serf with `serf force-leave -prune NODE`",
     )

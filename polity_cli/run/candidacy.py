@@ -3,6 +3,7 @@
 from polity_cli.client.explain import error_of, slot_taken
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
 from polity_cli.hints import Hint
@@ -77,6 +78,7 @@ class Candidacy:
                     spares_slot=True,
                     leased=not job.keep,
                     reason=noted(job, job.reason),
+                    default_rule=SimpleMajority if job.is_block else None,
                 )
             except (NoQuorum, FoundingRefused) as error:
                 # The stand-by retries too, and does not keep the other commands of this node waiting.

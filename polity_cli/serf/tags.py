@@ -1,4 +1,4 @@
-"""Serf's limit on the tags of a node.
+"""Sets the tags of a node within Serf's size limit.
 
 Serf writes its `tags_file` before it checks the limit, and does not start again with a file that exceeds the
 limit. So a client must check the size first.
@@ -8,7 +8,12 @@ from collections.abc import Mapping
 
 import msgpack
 
+from polity_cli.errors import SerfRequestError
+from polity_cli.serf.client import SerfClient
+
 MAX_TAG_BYTES = 512
+_STILL_SPREADING = "timeout waiting for update broadcast"
+"""With this error Serf has set the tag, and goes on telling the other nodes (memberlist's `UpdateNode`)."""
 
 
 def excess_bytes(tags: Mapping[str, str]) -> int:
@@ -16,3 +21,12 @@ def excess_bytes(tags: Mapping[str, str]) -> int:
     # Serf writes one magic byte, and then msgpack in its old format, which has no str8.
     encoded = msgpack.packb(dict(tags), use_bin_type=False, unicode_errors="surrogateescape")
     return max(0, 1 + len(encoded) - MAX_TAG_BYTES)
+
+
+def set_tag(serf: SerfClient, name: str, value: str) -> None:
+    """Set a tag whose size the caller has checked with `excess_bytes`. Raises SerfError."""
+    try:
+        serf.tags({name: value})
+    except SerfRequestError as error:
+        if _STILL_SPREADING not in str(error):
+            raise

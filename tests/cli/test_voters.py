@@ -44,7 +44,7 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
     alone = cluster(1, voters="agent")
     first = alone["n1"]
     refused = ask(first, "elect", "leader", code=8)
-    assert "founding needs at least 3 voters" in refused["error"]
+    assert "a new cluster needs at least 3 voters" in refused["error"]
     assert ask(first, "who", "leader", code=8)["outcome"] == "error"
     founded = ask(first, "found", "--expect", "1", "--min-votes", "1", code=0)
     assert (founded["outcome"], founded["quorum"]) == ("founded", 1)

@@ -53,7 +53,7 @@ def test_founding_twice_says_so_on_every_node(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     first = ask(nodes["n2"], "found", "--expect", "3")
     assert (first.code, first.data["outcome"]) == (OK, "founded"), first
-    assert (first.data["population"], first.data["quorum"], first.data["may_fail"]) == (3, 3, 0)
+    assert (first.data["population"], first.data["quorum"], first.data["may_fail"]) == (3, 2, 1)
     assert [row["node"] for row in first.data["voters"]] == ["n1", "n2", "n3"]
     for answer in ask_all(nodes.nodes, "found"):
         assert (answer.code, answer.data["outcome"]) == (OK, "already_founded"), answer

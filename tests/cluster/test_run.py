@@ -648,7 +648,9 @@ def test_a_waiting_run_also_waits_for_the_founding(cluster: ClusterFactory) -> N
     with running(n1, "job", "--wait", "--check", "0.5", "--timeout", "2", "--", "echo", "mine") as run:
         assert run.stderr is not None
         # An earlier line may say that an agent has not started yet.
-        assert any("standing by for job: founding needs at least 3 voters" in line for line in run.stderr)
+        assert any(
+            "standing by for job: a new cluster needs at least 3 voters" in line for line in run.stderr
+        )
         nodes.add_node()
         code, out, err = end(run)
     assert (code, out) == (OK, "mine\n"), err

@@ -19,7 +19,7 @@ from polity_cli.units.tie import Tie
 
 @click.command(
     cls=Command,
-    short_help="Choose the first voters, after a set-up by hand.",
+    short_help="Bootstrap the cluster with a chosen size or quorum.",
     exits=(2, 5, 6, 7, 8, 130),
     example="polity found --expect 5",
 )
@@ -41,23 +41,24 @@ from polity_cli.units.tie import Tie
     "--min-votes",
     type=click.IntRange(1, 255),
     default=3,
-    show_default=True,
     metavar="N",
-    help="Minimum votes in a quorum.",
+    help="Minimum votes in a quorum [default: see above].",
 )
 @with_options
 @click.pass_context
 def found(
     context: click.Context, expect: int | None, percent: float, min_votes: int, options: Options
 ) -> int:
-    """Found the polity: decide which nodes vote, and how many votes are a quorum.
+    """Bootstrap the cluster: decide which nodes vote, and how many votes are a quorum.
 
-    After `polity init` this happens by itself. Every member with the voters' tag becomes a voter, and all of
-    them must answer. If the polity already exists, the command changes nothing, and exits with 8 if that
-    polity does not match the given options.
+    With three or more voters you rarely need this command, because the first election or `polity init` does
+    the same. To use polity on a single machine, run `polity found --expect 1`.
 
-    With 3 voters, the default rule needs all three votes, so none may fail; `--min-votes 2` lets one fail. A
-    polity of one node needs `--expect 1 --min-votes 1`.
+    Every Serf member with the tag polity=voter becomes a voter, and all of them must answer. If the cluster
+    is already bootstrapped, the command changes nothing, and exits with 8 if it does not match the options.
+
+    By default a quorum is a majority, so one of three voters may fail. The default minimum is that majority,
+    but at most 3 votes. With --percent, the default minimum is always 3.
     """
     if percent < 50:
         raise BadInput(

@@ -12,20 +12,26 @@ from polity_cli.system import reload_socket
 
 @click.command(
     cls=Command,
-    short_help="Run this node's voter in the foreground.",
+    short_help="Run polity's daemon next to the Serf agent.",
     exits=(2, 7, 8),
-    example="polity agent --state-dir /var/lib/polity",
+    example="polity agent --vote &",
 )
+@click.option("--vote", is_flag=True, help="Make this node a voter, without changing Serf's configuration.")
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option("--reload", is_flag=True, help="For ExecReload=: reload the unit's agent, and wait for that.")
 @with_location
-def agent(check: bool, reload: bool, location: Location) -> int:
-    """Run this node's voter in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
+def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
+    """Run polity's daemon in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
-    The agent also keeps the electorate in line with the cluster, reports changes as configured in the [watch]
-    table, and takes over the roles that have a [roles.NAME] table. It reconnects when the Serf agent
-    restarts, and notifies systemd when it is ready (Type=notify). SIGHUP makes it read its configuration
-    again; if that has an error, the agent logs the error and keeps the old configuration.
+    To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
+    needs neither root nor systemd. The option sets the Serf tag polity=voter, and restores it when Serf
+    restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
+    Always start the agent as the same user, because it stores its votes in that user's state directory.
+
+    The agent also adds and removes voters as the cluster changes, reports changes as configured in the
+    [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is
+    ready (Type=notify). SIGHUP reloads its configuration; if that has an error, the agent logs the error and
+    keeps the old configuration.
     """
     if check:
         location.settings()
@@ -33,7 +39,7 @@ def agent(check: bool, reload: bool, location: Location) -> int:
         location.settings()
         reload_socket.request(_main_pid())
     else:
-        serve(location.settings)
+        serve(location.settings, sets_voter_tag=vote)
     return 0
 
 

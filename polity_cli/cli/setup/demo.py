@@ -146,7 +146,7 @@ class Tour:
 
     def found(self, cluster: DevCluster) -> None:
         """Make all nodes voters."""
-        command = f"found --expect {cluster.size} --min-votes 2 --wait --timeout {_PATIENCE_S}"
+        command = f"found --expect {cluster.size} --wait --timeout {_PATIENCE_S}"
         done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _PATIENCE_S)
         if done.returncode:
             raise UnexpectedResult(f"the polity was not founded:\n{done.stderr}")

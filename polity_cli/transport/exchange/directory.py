@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from polity_cli.errors import SerfError, SerfRequestError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, set_tag
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
@@ -22,8 +22,6 @@ ASK_STATUS = b"status of "
 
 No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
 """
-_STILL_SPREADING = "timeout waiting for update broadcast"
-"""With this error Serf has set the tag, and goes on telling the other nodes (memberlist's `UpdateNode`)."""
 
 
 class ClusterView(NamedTuple):
@@ -122,12 +120,10 @@ class Directory:
             may_be_saved = not self._refusals or name in present  # by an earlier agent
         else:
             try:
-                self._call(lambda serf: serf.tags({name: value}))
+                self._call(lambda serf: set_tag(serf, name, value))
                 return
             except SerfRequestError as error:
                 reason = str(error)
-                if _STILL_SPREADING in reason:
-                    return
                 may_be_saved = "exceeds limit" in reason  # another client has just added a tag
         self._refusals += 1
         logger.warning(

@@ -1,0 +1,28 @@
+"""Hints for a Serf cluster on which polity has not been bootstrapped yet."""
+
+from collections.abc import Collection
+
+from polity_cli.transport.port import Node
+
+JOIN_HINT = (
+    "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "
+    "`polity found --expect 1`"
+)
+
+
+def missing_voters_hint(members: Collection[Node]) -> str:
+    """Return the next step for a cluster in which Serf shows too few voters.
+
+    A single-voter cluster is suggested only if Serf knows no other node, and with a warning: a node that has
+    lost both its ledger and its peers looks the same.
+    """
+    if any(node.expects for node in members):
+        return JOIN_HINT
+    if len(members) > 1:
+        return "start `polity agent --vote` on each node that should vote, and try again"
+    if not any(node.votes for node in members):
+        return "start `polity agent --vote` next to the Serf agent, and try again"
+    return (
+        "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
+        "polity on this machine alone, run `polity found --expect 1`"
+    )
