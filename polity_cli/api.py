@@ -26,7 +26,6 @@ from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Outcome, Purpose
-from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
 from polity_cli.consensus.tenure import Tenure, check_role
@@ -41,12 +40,12 @@ from polity_cli.errors import (
 )
 from polity_cli.library.backend import Backend, GivenSettings
 from polity_cli.library.election import Election as Election
+from polity_cli.library.election import elect_node
 from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import undrain
 from polity_cli.maintenance.patience import TIMEOUT_S, Patience
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.run.job import Bounds, Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
@@ -296,6 +295,7 @@ class Polity:
         wait: bool = False,
         slot: str = "",
         reason: str = "",
+        take_over: bool = False,
     ) -> Election:
         """Stand for `role` with this node as candidate. Succeeds too if this node holds the role already.
 
@@ -305,14 +305,20 @@ class Polity:
         The election is won only if the slot comes after all earlier slots of the role; otherwise `result()`
         raises SlotTaken. Digits in slots are compared as numbers. If this node holds the role already, check
         the tenure's `slot`. The `reason` has up to 100 bytes and appears in `query_log`.
+
+        With `take_over`, replace a holder that has been gone from Serf for 5 seconds and whose agent does not
+        answer, unless a lease, pin, pause or drain protects it. That holder may only be partitioned, so use
+        `hold` for work that must never overlap. Raises BadInput if `slot` is given too.
         """
+        if take_over and slot:
+            raise BadInput("an election cannot have both slot and take_over", hint="use hold(role, slot=...)")
         elect = partial(
-            elect_or_found,
+            elect_node,
             retry=wait,
             quorum_func=self.quorum_func,
             slot=slot,
             reason=reason,
-            default_rule=SimpleMajority,
+            take_over=take_over,
         )
         return self._start(Purpose.ELECT, elect, role, timeout_s)
 

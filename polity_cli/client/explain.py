@@ -44,13 +44,16 @@ def error_of(
             assert tenure is not None
             assert tenure.holder is not None
             gone = gone_word(tenure, members)
-            why = "is gone for good" if gone else "should not hold it"
+            hint = ""
+            if gone:
+                recall = recall_words(role, tenure)
+                hint = f"if {tenure.holder} is gone for good, `{recall}` makes the role vacant"
             return LostElection(
                 f"{tenure.holder} holds {role} (term {tenure.term}){gone}",
                 holder=tenure.holder,
                 term=tenure.term,
                 is_gone=bool(gone),
-                hint=f"if {tenure.holder} {why}, `{recall_words(role, tenure)}` makes the role vacant",
+                hint=hint,
             )
         case Verdict.TAKEN:
             assert tenure is not None

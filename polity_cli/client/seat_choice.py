@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_stand_for
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Verdict
@@ -23,11 +24,11 @@ class SeatChoice:
         self._count = seats
         self._operation = operation
 
-    def elect(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        """Win one seat, unless this node holds one."""
+    def elect(self, role: str, *, deadline: Deadline, retry: bool, take_over: bool = False) -> Outcome:
+        """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = seats_to_stand_for(self._session, role, names, deadline)
-        for seat in self._seats_to_elect():
+        for seat in self._seats_to_elect(take_over):
             outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
             if outcome.verdict is not Verdict.LOST:  # after an unknown outcome, this node might get two seats
                 break
@@ -48,10 +49,13 @@ class SeatChoice:
             self.name, outcome = resigned
         return outcome
 
-    def _seats_to_elect(self) -> list[Seat]:
+    def _seats_to_elect(self, take_over: bool) -> list[Seat]:
         """Return this node's seats, and then the vacant ones. If none can be won, one yields the refusal."""
         vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
         candidates = [*self._own(), *vacant]
+        if take_over:
+            members = self._session.members()
+            candidates += [seat for seat in self.seating.held if gone_word(seat.tenure, members)]
         if self.seating.is_paused or not candidates:
             return self.seating.seats[:1]
         return candidates

@@ -315,13 +315,14 @@ class Session:
         leased: bool = False,
         mark: bytes = b"",
         reason: str = "",
+        quorum_func: Callable[[int], int] | None = None,
     ) -> Outcome:
         """Transfer `role` to the node `to`. If `holder` or `term` is given, the current tenure must match.
 
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
         role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is a further
-        guard: the newest slot that was used. For `leased` and `mark` see `elect`.
+        guard: the newest slot that was used. For `leased`, `mark` and `quorum_func` see `elect`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
         alive = sorted(node.name for node in self.members() if node.status == MemberStatus.ALIVE)
@@ -343,7 +344,7 @@ class Session:
             anew=anew,
             reason=reason,
         )
-        return self._run(order, deadline)
+        return self._run(order, deadline, quorum_func)
 
     def forget(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False, reason: str = ""

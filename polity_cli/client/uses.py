@@ -37,15 +37,20 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     _toggle(session, others | {name: own}, deadline)
 
 
-def read(session: Session, role: str, deadline: Deadline) -> RoleUse | None:
-    """The recorded use of a role. Raises PolityError."""
-    records = _in_force(session, role, deadline) if _may_have_record(session, role, deadline) else {}
+def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> RoleUse | None:
+    """Return the recorded use of a role. Raises PolityError.
+
+    With `trust_ledger`, no quorum is asked if this node's ledger has no record, which it may have missed.
+    """
+    if trust_ledger and not _may_have_record(session, role, deadline):
+        return None
+    records = _in_force(session, role, deadline)
     return uses.uses_in({role: VACANT, **records}).get(role)
 
 
-def needs_runs(session: Session, role: str, deadline: Deadline) -> bool:
+def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> bool:
     """Whether a role is recorded as a job or a service. Raises PolityError."""
-    use = read(session, role, deadline)
+    use = read(session, role, deadline, trust_ledger=trust_ledger)
     return use is not None and use.kind is not Kind.LOCK
 
 

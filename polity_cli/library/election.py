@@ -1,11 +1,19 @@
-"""The future of an operation that changes a role."""
+"""The library's elections, and the future that they and other changes of a role return."""
 
 import asyncio
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
+from polity_cli.client.explain import error_of
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Outcome, Purpose
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.failover.election import TakeOverElection
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 
 
@@ -47,3 +55,35 @@ class Election(Future[Tenure]):
     def aborted(self) -> bool:
         """Whether `abort` was called, even if that was too late."""
         return self._abort.is_set()
+
+
+def elect_node(
+    session: Session,
+    role: str,
+    *,
+    deadline: Deadline,
+    retry: bool,
+    quorum_func: Callable[[int], int] | None,
+    slot: str,
+    reason: str,
+    take_over: bool,
+) -> Outcome:
+    """Run the election of `Polity.run_election`, which describes the arguments."""
+    elect = partial(
+        elect_or_found,
+        session,
+        quorum_func=quorum_func,
+        slot=slot,
+        reason=reason,
+        default_rule=SimpleMajority,
+    )
+    if not take_over:
+        return elect(role, deadline=deadline, retry=retry)
+    failover = TakeOverElection(session, elect, reason=reason, quorum_func=quorum_func)
+    outcome = failover.run(role, deadline=deadline, retry=retry)
+    if failover.refusal:
+        error = error_of((Purpose.ELECT, role), outcome, session.electorate(), session.last_members)
+        assert error is not None
+        error.hint = failover.refusal
+        raise error
+    return outcome

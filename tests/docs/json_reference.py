@@ -388,6 +388,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         Key("candidate", "text"),
+        Key("previous_holder", "text?", "the node that `--take-over` has replaced"),
         _SEATS,
         *OPERATION,
     ),

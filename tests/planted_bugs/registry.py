@@ -54,6 +54,7 @@ def all_bugs() -> dict[str, Bug]:
         "ways",
         "beats",
         "holder",
+        "take_over",
         "outside_work",
         "running_work",
         "mirrors",

@@ -28,7 +28,7 @@ def failure(command: str | None, error: PolityError) -> Answer:
 def report(answer: Answer, *, as_json: bool, code: int | None = None, is_error_shown: bool = False) -> int:
     """Print the answer and return the exit code: `code`, by default the error's, or 1 if stdout fails.
 
-    With `is_error_shown`, the answer itself names the error.
+    With `is_error_shown`, the error is not printed, because the answer or the exit code is enough.
     """
     error = answer.error
     if code is None:

@@ -11,6 +11,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
+from polity_cli.errors import BadInput
 
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""
@@ -71,7 +72,8 @@ class Options(NamedTuple):
 class Command(click.Command):
     """A command whose help page ends with its exit codes and an example.
 
-    Exit code 0 is always listed. `meanings` overrides the descriptions in EXIT_CODES.
+    Exit code 0 is always listed. `meanings` overrides the descriptions in EXIT_CODES. If there are too many
+    arguments, `explain_extra_arguments` is called with all of them, and returns the error to show.
     """
 
     def __init__(
@@ -80,12 +82,25 @@ class Command(click.Command):
         example: str = "",
         exits: tuple[int, ...] = (),
         meanings: dict[int, str] | None = None,
+        explain_extra_arguments: Callable[..., BadInput] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
         self.example = example
         self.exits = (0, *exits)
         self.meanings = EXIT_CODES | (meanings or {})
+        self._explain_extra_arguments = explain_extra_arguments
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if self._explain_extra_arguments is None or ctx.resilient_parsing:
+            return super().parse_args(ctx, args)
+        ctx.allow_extra_args = True
+        if extra := super().parse_args(ctx, args):
+            given = [
+                ctx.params[str(param.name)] for param in self.params if isinstance(param, click.Argument)
+            ]
+            raise self._explain_extra_arguments(*given, *extra)
+        return []
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Exit codes"):

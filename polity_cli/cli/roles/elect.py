@@ -4,56 +4,118 @@ from functools import partial
 
 import click
 
+from polity_cli.cli.common.answer import Answer, failure
 from polity_cli.cli.common.electorate_text import founded
-from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term
-from polity_cli.cli.roles.decision import decide
+from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.cli.roles.seats import OnSeats, as_json
+from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
+from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.shell import shell_line, shell_word
+from polity_cli.errors import BadInput, Drained, LostElection, RoleTaken
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.first_election import elect_or_found
 
 
+def _explain_extra_arguments(role: str, *command: str) -> BadInput:
+    return BadInput(
+        "`polity elect` takes one role, and does not run a command",
+        hint=f"to run it on the winner, use `polity elect {shell_word(role)} && {shell_line(command)}`. "
+        f"To hold the role only while it runs, use `{shell_line(['polity', 'run', role, '--', *command])}`",
+    )
+
+
 @click.command(
     cls=Command,
+    short_help="Elect this node as the leader for ROLE.",
     exits=(2, 3, 5, 6, 7, 8, 130),
-    example="polity elect primary",
+    meanings={0: "this node holds the role"},
+    example="polity elect report --quiet --take-over && send-report",
+    explain_extra_arguments=_explain_extra_arguments,
 )
 @click.argument("role")
+@click.option("-q", "--quiet", is_flag=True, help="Print nothing for a win or a loss, only errors.")
+@click.option("--take-over", is_flag=True, help="Replace a holder whose node is gone.")
 @max_option
 @reason_option
 @with_options
-def elect(role: str, seats: int, reason: str, options: Options) -> int:
-    """Win ROLE for this node, until it is resigned or recalled.
+def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, options: Options) -> int:
+    """Try to make this node the holder of ROLE, until it resigns or is replaced.
 
     Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
-    The printed term never decreases, so it works as a fencing token. The first election in a cluster founds
-    the polity. With --max, this node stands for one seat, unless it holds one already.
+    The printed term never decreases, so it works as a fencing token. The first election bootstraps a new
+    cluster. With --max, this node requests one of N seats, unless it already holds one.
 
-    The node keeps ROLE even if it dies, unless a table [roles.ROLE] configures failover. So start a job or a
-    service with `polity run`, which gives ROLE back when the command ends.
+    A holder keeps ROLE even if it dies. With --take-over, this node replaces a holder that Serf shows as
+    failed or left, or no longer lists, if that lasts for 5 seconds and the holder's polity agent does not
+    answer. This never overrides a lease, a pin, a pause or a drain.
+
+    The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
+    command must never overlap, use `polity run` instead, which stops the command before the role moves.
     """
     check_seats(role, seats)
     with open_invocation("elect", options) as invocation:
-        session = invocation.connect()
-        operation = partial(elect_or_found, session, reason=reason)
-        on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
-        decision = on_seats.elect() if on_seats else decide(invocation, Purpose.ELECT, role, operation)
-        tenure = decision.outcome.tenure
-        name = decision.role
-        text = note = ""
-        if decision.error is None and tenure is not None:
-            has_won = decision.outcome.verdict is Verdict.WON
-            text = f"{session.node} {'holds' if has_won else 'already holds'} {name} (term {tenure.term})"
-            if has_won:
-                note = session.note_on_case(name, tenure)
-        if session.founded is not None:
-            note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
-        data = {**holder_and_term(tenure), "candidate": session.node, "seats": None}
-        if on_seats is not None:
-            data["seats"] = as_json(on_seats.changed)
-            on_quorum = note_on_quorum(session, role, seats) if text else ""
-            note = "\n".join(filter(None, (note, on_seats.seating.note_on_others(), on_quorum)))
-        return invocation.report(decision.answer(data, text, note))
+        answer = _elect(invocation, role, seats, reason, take_over=take_over)
+        if not quiet:
+            return invocation.report(answer)
+        is_loss = isinstance(answer.error, RoleTaken)
+        return invocation.report(answer._replace(text="", note=""), is_error_shown=is_loss)
+
+
+def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_over: bool) -> Answer:
+    session = invocation.connect()
+    operation: Operation = partial(elect_or_found, session, reason=reason)
+    failover = None
+    if take_over:
+        from polity_cli.failover.election import TakeOverElection  # noqa: PLC0415 - slows a plain election
+
+        failover = TakeOverElection(session, operation, reason=reason)
+        operation = failover.run
+    on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+    try:
+        if on_seats is None:
+            decision = decide(invocation, Purpose.ELECT, role, operation)
+        else:
+            decision = on_seats.elect(take_over=take_over)
+    except Drained as error:
+        return failure("elect", error)
+
+    if isinstance(decision.error, LostElection) and decision.error.is_gone:
+        if failover is None:
+            decision.error.hint += ". To replace such a holder automatically, add --take-over"
+        else:
+            decision.error.hint = failover.refusal
+    return _answer(session, decision, on_seats, failover.previous_holder if failover else None)
+
+
+def _answer(
+    session: Session, decision: RoleOutcome, on_seats: OnSeats | None, previous_holder: str | None
+) -> Answer:
+    tenure = decision.outcome.tenure
+    name = decision.role
+    text = note = ""
+    if decision.error is None and tenure is not None:
+        has_won = decision.outcome.verdict is Verdict.WON
+        text = f"{session.node} {'holds' if has_won else 'already holds'} {name} (term {tenure.term})"
+        if previous_holder:
+            text += f"; it took over from {previous_holder}"
+        elif has_won:
+            note = session.note_on_case(name, tenure)
+    if session.founded is not None:
+        note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
+    data = {
+        **holder_and_term(tenure),
+        "candidate": session.node,
+        "previous_holder": previous_holder,
+        "seats": None,
+    }
+    if on_seats is not None:
+        seating = on_seats.seating
+        data["seats"] = as_json(on_seats.changed)
+        on_quorum = note_on_quorum(session, seating.role, len(seating.seats)) if text else ""
+        note = "\n".join(filter(None, (note, seating.note_on_others(), on_quorum)))
+    return decision.answer(data, text, note)

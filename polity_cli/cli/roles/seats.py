@@ -1,6 +1,7 @@
 """`polity elect` and `polity resign` on a role with several seats, and seats in JSON."""
 
 from collections.abc import Iterable
+from functools import partial
 
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.results import holder_and_term
@@ -27,9 +28,9 @@ class OnSeats:
     def changed(self) -> list[Seat]:
         return self._choice.changed
 
-    def elect(self) -> RoleOutcome:
+    def elect(self, *, take_over: bool = False) -> RoleOutcome:
         """Win one seat, unless this node holds one."""
-        decision = self._decide(Purpose.ELECT, self._choice.elect)
+        decision = self._decide(Purpose.ELECT, partial(self._choice.elect, take_over=take_over))
         if decision.outcome.verdict is not Verdict.LOST:
             return decision
         return decision._replace(error=all_held(self._session, self.seating))

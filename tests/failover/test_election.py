@@ -1,0 +1,196 @@
+"""When `polity elect --take-over` replaces a holder. `tests/simulation/take_over.py` has the races."""
+
+import os
+import signal
+from functools import partial
+
+import pytest
+
+from polity_cli import BadInput, LostElection, Polity
+from polity_cli.client import uses
+from polity_cli.client.seat_choice import SeatChoice
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import PAUSED, PINNED
+from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.devcluster import wait_for
+from polity_cli.errors import Drained, NoQuorum
+from polity_cli.failover import election
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.system.clock import Deadline
+from polity_cli.testing import FakeCluster
+from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
+
+
+@pytest.fixture
+def five(simulated):
+    """Five simulated voters, of which n1 holds `report`."""
+    cluster = simulated(5)
+    cluster.keep_time_of(election)
+    cluster.session("n1").elect("report")
+    return cluster
+
+
+def candidate(session, **options):
+    return election.TakeOverElection(session, partial(elect_or_found, session), **options)
+
+
+def take_over(cluster, timeout_s=15, role="report", **options):
+    failover = candidate(cluster.session("n2"), **options)
+    return failover.run(role, deadline=Deadline(timeout_s)).verdict, failover.refusal
+
+
+@pytest.mark.parametrize("status", ["failed", "left", None])
+def test_a_holder_that_is_gone_is_replaced(five, status):
+    five.kill("n1")
+    five.status["n1"] = status
+    assert take_over(five, reason="cron") == (Verdict.WON, "")
+    latest = five.session("n3").tenures("report")[0]
+    assert (latest.holder, latest.term, latest.reason) == ("n2", 3, "the holder was gone for 5 s: cron")
+
+
+def test_a_holder_that_serf_shows_alive_stays_even_if_its_voter_is_down(five):
+    five.down.add("n1")
+    assert take_over(five, timeout_s=1) == (Verdict.LOST, "")
+
+
+def test_a_holder_that_returns_for_a_moment_stays(five):
+    five.kill("n1")
+    five.at(4.0, five.revive, "n1")
+    five.at(4.5, five.kill, "n1")
+    assert take_over(five) == (Verdict.LOST, "")
+
+
+def test_a_forgotten_holder_that_answers_queries_stays(five):
+    five.status["n1"] = None
+    verdict, refusal = take_over(five)
+    assert verdict is Verdict.LOST
+    assert "still answers on n1" in refusal
+
+
+def test_too_little_time_is_an_error_and_not_a_loss(five):
+    five.kill("n1")
+    with pytest.raises(NoQuorum, match="could not confirm in time"):
+        take_over(five, timeout_s=3)
+
+
+def test_an_isolated_serf_confirms_nothing(five):
+    five.kill("n1")
+    five.at(2.0, five.status.update, n3="failed", n4="failed")
+    with pytest.raises(NoQuorum, match="could not confirm in time"):
+        take_over(five)
+
+
+def test_a_take_over_needs_the_votes_that_the_quorum_function_asks_for(five):
+    five.kill("n1")
+    assert take_over(five, quorum_func=lambda voters: voters)[0] is Verdict.NO_QUORUM
+
+
+def pin(session):
+    with session.changing_work_locks():
+        session.elect(lock_of("report"), mark=PINNED)
+
+
+def record_service(session):
+    uses.record(session, "report", RoleUse(Kind.SERVICE), session.tenure_of("report"), Deadline(5))
+
+
+@pytest.mark.parametrize(
+    ("protect", "cause"),
+    [
+        (pin, "pinned"),
+        (record_service, "a job or a service"),
+        (lambda session: session.transfer("report", "n1", anew=True, leased=True), "their leases"),
+        (lambda session: session.renew("report", 1, 60, deadline=Deadline(5)), "has not expired"),
+        (lambda session: session.elect(mark_of("n1")), "n1 is drained"),
+        (lambda session: session.transfer("report", PAUSED, anew=True), ""),
+    ],
+)
+def test_a_protected_role_stays_although_the_candidates_ledger_missed_that(five, protect, cause):
+    with five.without("n2"):
+        protect(five.session("n1"))
+    before = five.session("n3").tenure_of("report")
+    five.kill("n1")
+    verdict, refusal = take_over(five)
+    assert verdict is Verdict.LOST
+    assert cause in refusal
+    assert five.session("n3").tenure_of("report") == before
+
+
+def test_a_drained_node_does_not_take_over(five):
+    with five.without("n2"):
+        five.session("n3").elect(mark_of("n2"), as_node="n2")
+    five.kill("n1")
+    with pytest.raises(Drained):
+        take_over(five)
+    assert five.session("n3").tenure_of("report").term == 1
+
+
+def test_a_pause_of_the_first_seat_protects_the_others(five):
+    five.session("n5").elect("report#2")
+    five.session("n3").transfer("report", PAUSED, anew=True)
+    five.kill("n5")
+    assert "it is paused" in take_over(five, role="report#2")[1]
+
+
+def test_a_candidate_that_loses_one_abandoned_seat_takes_the_next(five):
+    five.session("n5").elect("report#2")
+    five.kill("n1", "n5")
+    five.before("transfer", lambda: five.session("n3").transfer("report", "n3"))
+    session = five.session("n2")
+    choice = SeatChoice(session, "report", 2, candidate(session).run)
+    assert choice.elect("report", deadline=Deadline(15), retry=False, take_over=True).verdict is Verdict.WON
+    assert choice.name == "report#2"
+
+
+def test_the_fake_cluster_accepts_the_argument():
+    with FakeCluster() as fake, Polity() as polity:
+        fake.connect("n2").run_election("report", take_over=True).result()
+        with pytest.raises(LostElection):
+            polity.run_election("report", take_over=True).result()
+        with pytest.raises(BadInput):
+            polity.run_election("report", take_over=True, slot="1")
+
+
+def test_quiet_hides_wins_and_losses_but_not_errors(cluster):
+    n1, n2, n3 = cluster(3, voters="agent").nodes
+
+    def elect(node, *options):
+        done = node.polity("elect", "report", *options)
+        return done.returncode, done.stdout + done.stderr
+
+    assert [elect(node, "--quiet") for node in (n1, n1, n2)] == [(OK, ""), (OK, ""), (NO, "")]
+    assert elect(n2) == (NO, "polity: n1 holds report (term 1)\n")
+    ok(ask(n3, "drain"))
+    assert elect(n3, "--quiet") == (NO, "")
+    n1.kill()
+    n3.kill()
+    code, output = elect(n2, "--quiet", "--timeout", "1")
+    assert code == NO_QUORUM
+    assert "no quorum for report" in output
+
+
+@pytest.mark.slow
+def test_a_holder_without_serf_stays_until_its_agent_is_gone_too(cluster):
+    n1, n2, n3 = cluster(3, voters="agent").nodes
+    for role in ("report", "library"):
+        ok(ask(n1, "elect", role))
+    with n1.serf() as serf:
+        wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 30, "the agents")
+    os.kill(n1.serf_pid, signal.SIGINT)
+    wait_for(lambda: n1.serf_pid is None, 30, "Serf to exit")
+    wait_for(lambda: all(node.members()["n1"] in ("left", "failed") for node in (n2, n3)), 30, "n1 to leave")
+    assert "add --take-over" in ask(n2, "elect", "report").data["hint"]
+    with Polity(rpc_addr=n3.rpc_addr, state_dir=n3.state_dir) as polity:
+        by_library = polity.run_election("library", take_over=True, timeout_s=60)
+        refused = ask(n2, "elect", "report", "--take-over", "--timeout", "60")
+        assert refused.code == NO
+        assert "still answers on n1" in refused.data["hint"]
+        assert by_library.exception().hint == refused.data["hint"]
+
+        n1.kill()
+        by_library = polity.run_election("library", take_over=True, timeout_s=60)
+        won = ok(ask(n2, "elect", "report", "--take-over", "--timeout", "60")).data
+        assert (won["outcome"], won["previous_holder"], won["term"]) == ("won", "n1", 3)
+        assert by_library.result().holder == "n3"

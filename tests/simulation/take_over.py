@@ -1,0 +1,140 @@
+"""Simultaneous runs of `polity elect --take-over` on the simulated network, with the shipped code.
+
+n1 holds the role and dies. The other nodes run the election at nearly the same time, while messages are lost,
+repeated and delayed. In some schedules an operator pauses the role, re-elects n1, or drains a candidate.
+
+    E1  at most one candidate is told that it holds the role, and none replaces a tenure of the operator
+    E2  once a drain has seen that its node holds nothing, no election succeeds on that node
+    E3  without an operator, the next round of elections succeeds on exactly one node
+"""
+
+import random
+import tempfile
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+from polity_cli.client.client import Client
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import PAUSED
+from polity_cli.errors import Drained, NoQuorum, OutcomeUnknown
+from polity_cli.failover import election
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from tests.judges.operation import Violation
+from tests.simulation.runs.process import Process, current
+from tests.simulator.cluster import unreliable
+from tests.simulator.electorates import MAJORITY
+from tests.simulator.ports import SimPort
+from tests.simulator.sessions import SessionCluster
+
+SEEDS = range(80)
+ROLE = "report"
+CANDIDATES = "n2", "n3", "n4", "n5"
+
+
+class _ProcessPort(SimPort):
+    """Lets the other processes run while its own process waits for replies."""
+
+    waiting = None
+
+    def receive(self, parcel):
+        super().receive(parcel)
+        if self.waiting is not None:
+            self.waiting.wake()
+
+    def wait(self, until_s):
+        self.waiting = current()
+        self.waiting.sleep_until(until_s)
+        self.waiting = None
+
+
+class _ProcessStop(Stop):
+    def wait(self, timeout_s):
+        current().sleep(timeout_s)
+        return False
+
+
+class _TakeOverRace:
+    def __init__(self, cluster, rng):
+        self.cluster = cluster
+        self.rng = rng
+        self.winners = set()
+        self.operator_has_role = False
+        self.evacuated = set()
+
+    def run_together(self, *programs):
+        """Run each (node, delay, function of a session) in a process of its own, until all have ended."""
+        processes = [
+            Process(self.cluster, program[0], program[0], partial(self._run, *program))
+            for program in programs
+        ]
+        self.cluster.run(self.cluster.now_s + 300, done=lambda: all(process.is_over for process in processes))
+        assert all(process.is_over for process in processes)
+
+    def _run(self, node, delay_s, program):
+        current().sleep(delay_s)
+        with suppress(NoQuorum, OutcomeUnknown, Drained):
+            program(self.cluster.session(node, _ProcessStop()))
+
+    def candidates(self, nodes):
+        return [(node, self.rng.uniform(0, 2), self.elect) for node in nodes]
+
+    def elect(self, session):
+        transfer = session.transfer
+
+        def stalled_transfer(*arguments, **options):
+            current().sleep(self.rng.choice([0, 3]))  # so that the candidate's checks are out of date
+            return transfer(*arguments, **options)
+
+        session.transfer = stalled_transfer
+        failover = election.TakeOverElection(session, partial(elect_or_found, session))
+        if failover.run(ROLE, deadline=Deadline(30)).verdict in (Verdict.WON, Verdict.HELD):
+            self.winners.add(session.node)
+
+    def start_new_term(self, holder, session):
+        outcome = session.transfer(ROLE, holder, term=1, anew=True)
+        self.operator_has_role = outcome.verdict is Verdict.TRANSFERRED
+
+    def drain(self, session):
+        is_marked = session.elect(mark_of(session.node)).verdict is Verdict.WON
+        if is_marked and session.tenure_of(ROLE).holder != session.node:
+            self.evacuated.add(session.node)
+
+
+def simulate(seed):
+    """Run one schedule. Raises Violation."""
+    rng = random.Random(seed)
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
+        cluster = SessionCluster(5, patch, folder)
+        cluster.found(5, MAJORITY)
+        patch.setattr(election, "boottime_s", cluster.clock)
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(cluster, serf.node))
+        race = _TakeOverRace(cluster, rng)
+        race.run_together(("n1", 0, lambda session: session.elect(ROLE)))
+        cluster.kill("n1")
+        cluster.status["n1"] = rng.choice(["failed", "left", None])
+        cluster.faults = unreliable(rng.choice([0, 0.1, 0.2]), 0.1, 0.1)
+
+        operator = rng.choice(
+            [None, race.drain, partial(race.start_new_term, PAUSED), partial(race.start_new_term, "n1")]
+        )
+        if operator is None:
+            race.run_together(*race.candidates(CANDIDATES))
+        else:
+            race.run_together(*race.candidates(["n2"]), ("n2", rng.uniform(6, 12), operator))
+        if len(race.winners) + race.operator_has_role > 1:
+            raise Violation(
+                f"E1: the role was given away twice; the elections succeeded on {sorted(race.winners)}"
+            )
+        if race.winners & race.evacuated:
+            raise Violation("E2: an election succeeded on a drained node")
+
+        if operator is None:
+            cluster.faults = ()
+            race.run_together(*race.candidates(CANDIDATES))
+            if len(race.winners) != 1:
+                raise Violation(f"E3: two rounds of elections succeeded on {sorted(race.winners)}")
