@@ -558,8 +558,8 @@ class Polity:
                     if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
-                if error is not None:
-                    raise error
+                    if error is not None:
+                        raise error
             except (NoQuorum, OutcomeUnknown, FoundingRefused) as undecided:
                 if not election.aborted:
                     raise

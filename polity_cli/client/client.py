@@ -15,6 +15,7 @@ from typing import Self
 from weakref import WeakSet
 
 from polity_cli.client.beats import BeatSender
+from polity_cli.client.blocked_hook import explain_blocked_hook
 from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
@@ -166,6 +167,9 @@ class Client:
             session = self._make_session(connections, stop or Stop(), watch, holding)
             try:
                 yield session
+            except PolityError as error:
+                explain_blocked_hook(session, error)
+                raise
             finally:
                 self._learn_from(session, is_holder=holding is not None)
             is_sound = True

@@ -22,6 +22,7 @@ from polity_cli.cli.common.answer import Answer, failure, report
 from polity_cli.cli.common.interruption import Interrupted, Interruption
 from polity_cli.cli.common.options import Options
 from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.client.blocked_hook import explain_blocked_hook
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
@@ -176,6 +177,8 @@ class Invocation:
         self.close()
         code = None
         error = answer.error
+        if error is not None and self._session is not None:
+            explain_blocked_hook(self._session, error)
         # A decided outcome keeps its own exit code, even after a signal.
         if self.interruption.signal and error is not None and _is_undecided(error):
             code = 128 + self.interruption.signal

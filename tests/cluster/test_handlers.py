@@ -1,0 +1,35 @@
+"""Commands inside Serf event handlers, on a node that votes by the hook."""
+
+import re
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from tests.cluster.commands import ask, ok
+
+
+@pytest.mark.slow
+def test_a_handler_that_blocks_the_hook_is_shown_a_fix_that_works(cluster, tmp_path):
+    script, output, won = (tmp_path / name for name in ("handler", "output", "won"))
+    handlers = ["query:polity=polity-hook", f"user:choose=sh {script}"]
+    (node,) = cluster(1, voters="hook", serf_config={"event_handlers": handlers}).nodes
+    ok(ask(node, "found", "--expect", "1", "--timeout", "60"))
+
+    def handle_event(text):
+        script.write_text(text)
+        with node.serf() as serf:
+            serf.event("choose", b"", coalesce=False)
+
+    commands = "polity elect first --timeout 2; polity run second --timeout 2 -- true; echo finished"
+    handle_event(f"({commands}) >{output} 2>&1")
+    wait_for(lambda: output.exists() and "finished" in output.read_text(), 90, "the handler to finish")
+    fixes = re.findall(r"inside a Serf event handler.*`(\(.*&)`", output.read_text())
+    assert len(fixes) == 2, output.read_text()
+
+    handle_event(fixes[0].replace("ROLE", "first --timeout 60").replace("COMMAND", f"touch {won}"))
+    wait_for(won.exists, 90, "the detached election")
+
+
+def test_the_handler_is_not_blamed_if_the_hook_answers(cluster):
+    (node,) = cluster(1, voters="hook", env={"SERF_EVENT": "user"}).nodes
+    assert "found --expect 1" in ask(node, "elect", "primary").data["hint"]
