@@ -5,16 +5,19 @@ from importlib import import_module
 
 import click
 
+from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
 from polity_cli.errors import BadInput
+from polity_cli.system.manual import manual_page
 from polity_cli.version import __version__
 
 SECTIONS = {
-    "Everyday commands": ("service", "job", "run", "status", "drain", "undrain", "rebalance", "pin", "unpin"),
-    "Setting up": ("demo", "init", "join", "export", "notify", "doctor", "upgrade"),
-    "Looking at roles": ("who", "roles", "log", "slots", "watch", "metrics"),
-    "Changing roles": ("elect", "resign", "transfer", "recall", "pause", "resume", "clear", "forget"),
-    "Advanced commands": ("voters", "guard", "agent", "serf-config", "found", "succeed", "dissolve"),
+    "Leader election": ("agent", "elect", "who", "resign", "transfer", "recall"),
+    "Jobs and services": ("run", "job", "service", "slots"),
+    "Monitoring": ("status", "doctor", "roles", "log", "watch", "notify", "metrics"),
+    "Maintenance": ("drain", "undrain", "rebalance", "pin", "unpin", "pause", "resume", "clear", "forget"),
+    "Setting up": ("demo", "init", "join", "export", "upgrade"),
+    "Advanced commands": ("voters", "guard", "serf-config", "found", "succeed", "dissolve"),
 }
 COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
 """In the order of `polity --help`."""
@@ -92,7 +95,12 @@ class LazyGroup(GuessingGroup):
         if not args and not ctx.resilient_parsing:
             click.echo(ctx.get_help(), err=True)
             ctx.exit(BadInput.exit_code)
-        return super().parse_args(ctx, args)
+        return super().parse_args(ctx, args if ctx.resilient_parsing else guesses.interpret(ctx, args))
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        formatter.write_paragraph()
+        formatter.write_text("`polity COMMAND --help` explains a command. The manual starts at")
+        formatter.write(f"{manual_page('elections.md')}\n")
 
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
@@ -103,8 +111,6 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog="`polity COMMAND --help` explains a command. The manual starts at README.md, in the source or in "
-    "/usr/share/polity.",
 )
 @click.option(
     "--version",
@@ -115,13 +121,20 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
     help="Show the version and exit.",
 )
 def cli() -> None:
-    """Run a job or a service on one node of a Serf cluster.
+    """Leader election for Serf clusters.
 
-    Give the same line on every node. One node gets the role, such as `nginx` or `backup`, and does the work.
-    If that node dies, another node takes over.
+    Start the agent next to Serf on three or more nodes. An election for a role, such as `primary`, then
+    succeeds on exactly one node.
 
     \b
-      polity service add nginx
+      polity agent --vote &
+      polity elect primary
+
+    polity also runs scheduled jobs and highly available services. Add them on each node that may run them,
+    and they fail over when a node dies.
+
+    \b
       polity job add backup --at '0 3 * * *' -- run-backup
+      polity service add nginx
       polity status
     """

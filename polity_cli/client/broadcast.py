@@ -19,7 +19,6 @@ from polity_cli.consensus.machine import Machine, Randomness, S, Step
 from polity_cli.consensus.operation import Pace, Purpose, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
-from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -77,9 +76,8 @@ def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> 
     return TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} polities meet in this cluster: "
         f"{of(mine)}, which was asked; {'; '.join(map(of, others))}",
-        hint=f"{warning}separate the clusters again, or "
-        + Hint("give one polity another --namespace", for_library="give one polity another namespace")
-        + "; or end one of them: `polity dissolve` on each of its nodes, then `polity voters sync` on a "
+        hint=f"{warning}separate the clusters again, or give one polity another namespace"
+        "; or end one of them: `polity dissolve` on each of its nodes, then `polity voters sync` on a "
         "node of the other. After a `polity voters rescue`, keep the rescued one",
     )
 

@@ -11,6 +11,8 @@ from polity_cli.config.file import check_keys, locate, resolve_path, setting_err
 
 URL_HINT = "write it as https://hooks.example.org/PATH, in ASCII and without spaces"
 _FORMATS = ("slack", "text")
+DEFAULT_RUNBOOK = "docs/troubleshooting.md"
+"""Stands for that page of the installed manual."""
 
 
 class NotifySettings(NamedTuple):
@@ -23,7 +25,7 @@ class NotifySettings(NamedTuple):
     heartbeat_url: str | None = None
     heartbeat_url_file: str | None = None
     name: str = "polity"
-    runbook: str = "docs/troubleshooting.md"
+    runbook: str = DEFAULT_RUNBOOK
     warn_after_s: float = 900.0
     """Longer than a server takes to reboot, or a person to set up the next node."""
     timeout_s: float = 10.0

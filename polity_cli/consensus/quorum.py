@@ -9,7 +9,6 @@ import math
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.hints import Hint
 
 _WHOLE = 1_000_000
 
@@ -62,11 +61,8 @@ def classic_quorum(population: int, rule: QuorumRule) -> int:
     if needed > population:
         raise BadInput(
             f"{population} voters can never give the {needed} votes this rule wants ({rule})",
-            hint=Hint(
-                f"enrol at least {needed} voters, or lower the rule's minimum (--min-votes)",
-                for_library=f"enrol at least {needed} voters, or lower the rule's minimum "
-                "(`polity voters rule --help`)",
-            ),
+            hint=f"add voters until there are {needed}, or lower the rule's minimum: see "
+            "`polity voters rule --help`, or `polity found --help` for a new cluster",
         )
     return needed
 

@@ -106,7 +106,7 @@ def _check_leases(
             f"second; Serf carries {_SERF_QUERIES_PER_S} in the whole cluster, so healthy commands may be "
             "stopped",
             "run `polity agent` on the voters and the holders, and open its TCP port between them; or give "
-            "these runs a longer --lease",
+            "these runs a longer lease",
         )
 
 

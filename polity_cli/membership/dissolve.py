@@ -21,6 +21,7 @@ from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.rescue import reports_on
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
+from polity_cli.system.manual import manual_page
 from polity_cli.voter.backup import replace_voter
 from polity_cli.voter.ledger import Ledger
 
@@ -86,15 +87,16 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
     if reports_on(path, inventory.polity):
         raise Unfit(
             f"{node} was rescued into this polity, so this is the polity to keep",
-            hint="dissolve the other polity, on its nodes; see docs/nodes.md. To dissolve this one "
-            "nevertheless, first move the record of the rescue away",
+            hint=f"dissolve the other polity, on its nodes; see {manual_page('nodes.md')}. To dissolve this "
+            "one nevertheless, first move the record of the rescue away",
         )
     leased_s = ledger.leased_s()
     if leased_s:
         raise Unfit(
             f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
             hint="the other polity would not know of that command. Stop it if it runs, and try again in "
-            f"{leased_s} s. A pinned service counts too: see the rescue's steps in docs/electorate.md",
+            f"{leased_s} s. A pinned service counts too: see the rescue's steps in "
+            + manual_page("electorate.md"),
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
     kept = ArchivedFiles(base, f"{base}.roles.json")

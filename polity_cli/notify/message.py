@@ -8,9 +8,10 @@ from html import escape
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.config.notify import NotifySettings
+from polity_cli.config.notify import DEFAULT_RUNBOOK, NotifySettings
 from polity_cli.notify.journal import Incident, IncidentKind, Told
 from polity_cli.status.work import Level
+from polity_cli.system.manual import manual_page
 
 _FULL_BYTES = 3500
 """The room for entries. With the last lines, ntfy still takes the message as text: up to 4,096 bytes."""
@@ -145,7 +146,8 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     label, incident = entry
     head = f"[{settings.name}] {label}"
     began = _time(incident.began_at)
-    runbook = f"Runbook: {settings.runbook}#{incident.kind}"
+    page = manual_page("troubleshooting.md") if settings.runbook == DEFAULT_RUNBOOK else settings.runbook
+    runbook = f"Runbook: {page}#{incident.kind}"
     if incident.kind == IncidentKind.OUTAGE:  # no voter has seen it begin
         return [f"{head} {incident.text}", incident.hint, f"Until {began}. {runbook}"]
     if label is _Label.MOVED:

@@ -12,17 +12,17 @@ from tests.support.commands import polity
 
 
 def test_the_list_of_commands_fits_into_80_columns() -> None:
-    page = polity("--help", COLUMNS="80").stdout.partition("\nEveryday commands:\n")[2]
+    page = polity("--help", COLUMNS="80").stdout.partition("\nLeader election:\n")[2]
     rows = [line for line in page.partition("\nOptions:\n")[0].splitlines() if line.startswith(" ")]
     assert [line.split()[0] for line in rows] == list(COMMANDS)
     assert not [line for line in rows if line.endswith("...")]
 
 
-def test_the_first_page_shows_a_service_a_job_and_the_status() -> None:
+def test_the_first_page_leads_with_an_election() -> None:
     examples = re.findall(r"^    (polity .*)", polity("--help").stdout, re.MULTILINE)
-    assert [example.split()[1] for example in examples] == ["service", "job", "status"]
+    assert [example.split()[1] for example in examples] == ["agent", "elect", "job", "service", "status"]
     for example in examples:
-        parse(example)
+        parse(example.removesuffix(" &"))
 
 
 def test_a_misspelt_command_gets_a_suggestion() -> None:

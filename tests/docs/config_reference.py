@@ -78,7 +78,8 @@ TABLES = {
             "heartbeat_url": "Gets an empty POST each minute, so that its service notices a dead cluster.",
             "heartbeat_url_file": "A file with that URL.",
             "name": "The word with which each message starts, to tell your clusters apart.",
-            "runbook": "The path or URL of [Troubleshooting](troubleshooting.md), to which messages point.",
+            "runbook": "The path or URL of [Troubleshooting](troubleshooting.md), to which messages point. "
+            "The default stands for the installed page.",
             "warn_after_s": "How long a warning must last before it is sent.",
             "timeout_s": "The time limit for one delivery.",
         },

@@ -11,6 +11,7 @@ from polity_cli.notify.journal import Incident
 from polity_cli.notify.message import compose_versions
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
+from tests.docs.command_lines import ROOT
 from tests.support.watching import receiver
 
 UNRULY = "<!channel> @all [a](b) $(false) ü\r\nBcc: x\n~!false\n.\n"
@@ -33,7 +34,7 @@ def test_a_message_says_what_since_when_and_what_helps(tmp_path):
     assert request.body.decode().split("\n") == [
         "[shop] FAIL web is down",
         "    `polity log`",
-        "    Since 1970-01-01 00:00:00 UTC. Runbook: docs/troubleshooting.md#down",
+        f"    Since 1970-01-01 00:00:00 UTC. Runbook: {ROOT}/docs/troubleshooting.md#down",
         "Sent by n1. Open problems: 1.",
     ]
 

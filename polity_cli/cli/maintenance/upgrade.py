@@ -12,7 +12,7 @@ from polity_cli.units.setup import reloading
 
 @click.command(
     cls=Command,
-    short_help="Put the installed version to work, and stop no service.",
+    short_help="Switch to the installed version without stopping services.",
     exits=(2, 3, 8, 130),
     meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
     example="polity upgrade",

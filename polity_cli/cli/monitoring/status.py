@@ -12,7 +12,8 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable, write_answer
 from polity_cli.cli.monitoring.status_text import screen
-from polity_cli.errors import WorkNotDone
+from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import BadInput, WorkNotDone
 from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Work
 
@@ -21,12 +22,20 @@ _INTERVAL_S = 1.0
 _CLEAR = "\x1b[H\x1b[J"
 
 
+def _explain_extra_arguments(role: str, *_: str) -> BadInput:
+    return BadInput(
+        "`polity status` shows the whole cluster, and takes no role",
+        hint=f"to see the holder and the standbys of one role, run `polity who {shell_word(role)}`",
+    )
+
+
 @click.command(
     cls=Command,
     short_help="Show whether all work is being done.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={3: "no: work is not being done; with --strict, also a warning"},
     example="polity status --watch",
+    explain_extra_arguments=_explain_extra_arguments,
 )
 @click.option("--strict", is_flag=True, help="Exit with 3 for a warning too.")
 @click.option("--all", "shows_all", is_flag=True, help="List all roles and nodes, even beyond one screen.")

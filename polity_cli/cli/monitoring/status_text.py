@@ -12,6 +12,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.status import StatusView
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
+from polity_cli.system.manual import manual_page
 from polity_cli.wire.report import Phase
 
 _MOST_ROWS = 8
@@ -69,7 +70,7 @@ def _problems(work: Work, most: int | None) -> list[str]:
     kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
     lines += _rest(len(work.problems), most)
     if kinds:
-        lines.append(f"The manual's troubleshooting.md explains: {kinds}")
+        lines.append(f"{manual_page('troubleshooting.md')} explains: {kinds}")
     return lines
 
 

@@ -37,7 +37,7 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 @reason_option
 @with_options
 def resign(role: str, term: int | None, released: bool, seats: int, reason: str, options: Options) -> int:
-    """Give ROLE back, if this node holds it.
+    """Release ROLE, if this node holds it.
 
     Exits with 0 if this node held ROLE until now, with 4 if it was already vacant, and with 3 if another node
     holds it or --term does not match. With --max, this node gives back all its seats, and exits with 3 if

@@ -37,7 +37,7 @@ class _LazyCommands(GuessingGroup, CommandGroup):
 
 @click.group(
     cls=_LazyCommands,
-    short_help="Tie services, mounts and addresses to a role.",
+    short_help="Keep a service running on one node, with failover.",
     exits=(2,),
     example="polity service add nginx",
     no_args_is_help=False,

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.system import systemd
+from polity_cli.system.manual import manual_page
 from polity_cli.system.systemd import LoadState, ServiceType, State
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import inspection
@@ -142,7 +143,7 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
                     f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
                     "role moves",
                     f"if the nodes share it, name {member} before the mount. See "
-                    '"LVM and LUKS" in docs/services.md',
+                    f'"LVM and LUKS" in {manual_page("services.md")}',
                 )
 
 

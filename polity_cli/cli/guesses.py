@@ -1,0 +1,65 @@
+"""Handles the command lines that people guess from other tools.
+
+Harmless guesses are rewritten. A guess that would change the cluster only gets a pointer, because the command
+that it resembles may not do quite what the user expects.
+"""
+
+import click
+
+from polity_cli.errors import BadInput
+
+_POINTERS = {
+    ("members", "nodes", "peers"): "`polity voters` lists the voters, and `polity status` shows all nodes",
+    ("lock",): "to run a command while holding a lock, use `polity run ROLE -- COMMAND`",
+    ("release", "unlock"): "to release a role that this node holds, use `polity resign ROLE`",
+    ("move", "switchover"): "to move a role to another node, use `polity transfer ROLE --to NODE`",
+    ("bootstrap",): "the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
+}
+_SHARED_FLAGS = ("--json", "--verbose")
+_SHARED_OPTIONS = ("--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config", "--timeout")
+
+
+def interpret(ctx: click.Context, args: list[str]) -> list[str]:
+    """Return the arguments of `polity` in their regular form. Raises BadInput to point to another command."""
+    count = _count_leading_options(args)
+    options, words = args[:count], args[count:]
+    match words:
+        case ["help", *command]:
+            command = interpret(ctx, command)
+            # Any arguments are dropped: after `--`, the option would not keep the command from running.
+            return [*command[: _count_command_words(ctx, command) or 1], "--help"]
+        case ["version"]:
+            return ["--version"]
+        case ["leader", *rest]:
+            has_role = _count_leading_options(rest) < len(rest)
+            words = ["who" if has_role else "roles", *rest]
+        case [name, *_]:
+            for names, hint in _POINTERS.items():
+                if name in names:
+                    raise BadInput(f"there is no command {name!r}", hint=hint)
+    if not options:
+        return words
+    depth = _count_command_words(ctx, words) or len(words)
+    return [*words[:depth], *options, *words[depth:]]
+
+
+def _count_leading_options(args: list[str]) -> int:
+    count = 0
+    while count < len(args):
+        if args[count] in _SHARED_OPTIONS:
+            count += 2
+        elif args[count] in _SHARED_FLAGS or args[count].partition("=")[0] in _SHARED_OPTIONS:
+            count += 1
+        else:
+            break
+    return count
+
+
+def _count_command_words(ctx: click.Context, words: list[str]) -> int:
+    """Return how many words name the command, such as 2 for `service add nginx`."""
+    command: click.Command | None = ctx.command
+    for count, word in enumerate(words):
+        command = command.get_command(ctx, word) if isinstance(command, click.Group) else None
+        if command is None:
+            return count
+    return len(words)

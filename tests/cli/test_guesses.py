@@ -1,0 +1,100 @@
+"""Command lines that people guess, and the commands and pages that hints name."""
+
+import ast
+import re
+from pathlib import Path
+
+import click
+import pytest
+
+from polity_cli.cli.group import cli
+from polity_cli.cli.guesses import interpret
+from polity_cli.errors import BadInput
+from polity_cli.system import manual
+from tests.docs import cli_reference
+from tests.support.commands import answer_of, polity
+from tests.support.imports import PACKAGE
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("help", "--help"),
+        ("help service add", "service add --help"),
+        ("help run lock -- reboot", "run --help"),
+        ("version", "--version"),
+        ("leader primary", "who primary"),
+        ("leader --json", "roles --json"),
+        ("--json service list", "service list --json"),
+        ("--json voters", "voters --json"),
+        ("--rpc-addr who --json run lock -- help --json", "run --rpc-addr who --json lock -- help --json"),
+        ("--timeout=3 elect help", "elect --timeout=3 help"),
+    ],
+)
+def test_a_harmless_guess_works(typed, meant):
+    assert interpret(click.Context(cli), typed.split()) == meant.split()
+
+
+@pytest.mark.parametrize(
+    ("typed", "suggested"),
+    [
+        ("members", "`polity voters`"),
+        ("lock backup", "`polity run ROLE -- COMMAND`"),
+        ("release primary", "`polity resign ROLE`"),
+        ("move primary web2", "`polity transfer ROLE --to NODE`"),
+        ("status a;b", "`polity who 'a;b'`"),
+        ("elect report -- send -x $a", "`polity run report -- send -x '$a'`"),
+    ],
+)
+def test_another_guess_points_to_the_right_command(typed, suggested):
+    with pytest.raises(BadInput) as caught:
+        cli.main(typed.split(), standalone_mode=False)
+    assert suggested in caught.value.hint
+
+
+def test_json_before_the_command_reaches_the_command():
+    answer = answer_of(polity("--json", "elect", "--", "-role"))
+    assert (answer["command"], answer["exit_code"]) == ("elect", 7)
+
+
+def source_texts():
+    """Yield each string of the source other than a docstring, with `…` for what is filled in."""
+    for path in PACKAGE.rglob("*.py"):
+        nodes = list(ast.walk(ast.parse(path.read_text())))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        for node in nodes:
+            if isinstance(node, ast.JoinedStr):
+                yield "".join(part.value if isinstance(part, ast.Constant) else "…" for part in node.values)
+            elif isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
+                yield node.value
+
+
+@pytest.mark.slow
+def test_messages_name_only_options_and_pages_that_exist():
+    options = {
+        words: {"--help", *(name for param in command.params for name in param.opts + param.secondary_opts)}
+        for words, command in cli_reference.commands()
+    }
+    wrong = []
+    checked = 0
+    for text in source_texts():
+        for line in re.findall(r"(?:`|&& )(polity [a-z][^`&|]*)", text):
+            if command := max((words for words in options if line.startswith(words)), key=len, default=""):
+                named = set(re.findall(r" (--[a-z-]+)", line.partition(" -- ")[0]))
+                checked += len(named)
+                wrong += [(line, option) for option in named - options[command]]
+        if re.fullmatch(r"[\w/-]+\.md", text):
+            assert Path(manual.manual_page(text.removeprefix("docs/"))).is_file()
+        elif re.search(r"\w\.md\b", text):
+            wrong.append((text, "use manual_page"))
+    assert checked > 30
+    assert wrong == []
+
+
+def test_the_manual_is_found_below_the_prefix_of_the_installation(tmp_path, monkeypatch):
+    monkeypatch.setattr(manual, "_PACKAGE", str(tmp_path / "lib/python3.11/site-packages/polity_cli"))
+    assert manual.manual_page("jobs.md") == "docs/jobs.md in polity's source"
+    page = tmp_path / "share/polity/docs/jobs.md"
+    page.parent.mkdir(parents=True)
+    page.touch()
+    assert manual.manual_page("jobs.md") == str(page)
