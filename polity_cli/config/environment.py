@@ -11,6 +11,7 @@ from polity_cli.config.paths import expand_home, expanded
 from polity_cli.errors import BadInput
 
 DEFAULT_NAMESPACE = "polity"
+SYSTEM_CONFIG = "/etc/polity/polity.toml"
 _NO_HOME = "/nonexistent"
 """The home directory that Debian gives to system users who have no home."""
 
@@ -76,7 +77,7 @@ def config_path(option: str | None, environ: Mapping[str, str]) -> str:
     if named := option or variable(environ, "POLITY_CONFIG"):
         return expanded(named)
     home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
-    for path in ("/etc/polity/polity.toml", os.path.join(home, "polity", "polity.toml")):
+    for path in (SYSTEM_CONFIG, os.path.join(home, "polity", "polity.toml")):
         if os.path.exists(path):
             return expanded(path)
     return ""

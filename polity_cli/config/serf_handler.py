@@ -3,10 +3,13 @@
 import os
 import shlex
 import shutil
+import stat
 import sys
+from pathlib import Path
 
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
 from polity_cli.errors import BadConfiguration
+from polity_cli.serf.listener import account_name
 
 
 def hook_path() -> str | None:
@@ -40,3 +43,14 @@ def handler_command(settings: Settings) -> str:
         variables["POLITY_RPC_AUTH_FILE"] = os.path.abspath(settings.rpc_auth_file)
     words = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]
     return " ".join([*words, shlex.quote(path)])
+
+
+def state_dir_obstacle(settings: Settings, serf_uid: int | None) -> str:
+    """Return why a hook that runs as this user cannot write the state directory, and the fix; or ""."""
+    folder = Path(os.path.abspath(settings.state_dir))
+    info = next(path for path in (folder, *folder.parents) if os.path.exists(path)).stat()
+    if not serf_uid or info.st_uid == serf_uid or info.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        return ""
+    user = account_name(serf_uid) or str(serf_uid)
+    fix = shlex.join(["install", "-d", "-o", user, str(folder)])
+    return f"the hook runs as Serf's user {user}, who cannot write to {folder}: as root, run `{fix}`"

@@ -145,6 +145,16 @@ def is_candidate(role: str, environ: Mapping[str, str] = os.environ) -> bool:
     )
 
 
+def environment_warnings(settings: Settings, subject: str) -> list[str]:
+    """Return a warning for each variable that this process uses, but that a unit or a cron line will lack."""
+    warnings = []
+    if os.environ.get("SERF_RPC_AUTH") and not settings.rpc_auth_file:
+        warnings.append(f"{subject} does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
+    if os.environ.get("POLITY_RPC_USER") and "rpc_user" not in read_config(settings.config or "").values:
+        warnings.append(f"{subject} does not get POLITY_RPC_USER. Set rpc_user in polity.toml")
+    return warnings
+
+
 def namespace_words(namespace: str) -> str:
     """Return the `--namespace` option for a command in a hint, or "" for the default namespace."""
     return "" if namespace == DEFAULT_NAMESPACE else f" --namespace {namespace}"
@@ -183,7 +193,8 @@ def _token(option: str | None, path: str | None, environ: Mapping[str, str]) -> 
     except (OSError, UnicodeDecodeError) as error:
         raise BadConfiguration(
             f"cannot read Serf's RPC token from {path}: {error}",
-            hint="the file must contain only the token, on one line, and this user must be able to read it",
+            hint="the file must contain only the token, on one line, and this user must be able to read it. "
+            "Other users can set SERF_RPC_AUTH instead",
         ) from error
     if not token:
         raise BadConfiguration(f"the file with Serf's RPC token is empty: {path}")

@@ -9,7 +9,7 @@ from time import monotonic
 from urllib.parse import unquote
 
 from polity_cli.client.local import find_agent
-from polity_cli.config.serf_handler import hook_path
+from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
 from polity_cli.config.settings import Settings, namespace_words
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
@@ -18,6 +18,7 @@ from polity_cli.errors import LedgerError
 from polity_cli.membership.rescue import reports_on
 from polity_cli.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.types import Done, Response
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.port import ANSWER_S
@@ -208,7 +209,7 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
     elif program == "polity agent":
         advice = "see its log (journalctl -u polity), and restart it"
     else:
-        advice = (
+        advice = state_dir_obstacle(settings, read_serf_config(settings.rpc_addr).uid) or (
             "serf runs its event handlers one by one, and its log names slow ones (`Script ... slow`). The "
             "hook logs its errors to syslog (journalctl -t polity-hook), or to the file POLITY_HOOK_LOG"
         )

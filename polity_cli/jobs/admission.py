@@ -98,8 +98,6 @@ def check_node(job: JobDefinition, settings: Settings, tied: Container[str], war
             f"this machine has a job {job.role} for another namespace or another Serf",
             hint="choose another name, or first use `polity job remove`",
         )
-    if os.environ.get("SERF_RPC_AUTH") and not settings.rpc_auth_file:
-        warn("the job does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
 
 
 def _check_timer(schedule: Schedule) -> None:

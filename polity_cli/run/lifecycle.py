@@ -47,6 +47,8 @@ from polity_cli.errors import (
     NotFounded,
     Paused,
     PolityError,
+    SerfAuthError,
+    SerfProtocolError,
     SlotTaken,
     Unfit,
 )
@@ -292,6 +294,10 @@ class Run:
         """Return whether no wait can cure this error."""
         if isinstance(error, FoundingRefused):  # the missing voters may still come
             return False
+        # cron sends its mail only when the job exits. A run that has reached Serf before outlasts a change of
+        # the token, as does any standby, because each attempt reads the settings again.
+        if isinstance(error, SerfAuthError | SerfProtocolError):
+            return bool(self.job.slot) and not self.job.is_block and not self.node
         # A standby outlasts a full disk, or freeing the disk would not bring it back.
         is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
         if is_disk_full and is_service(self.job) and self.why_waiting:

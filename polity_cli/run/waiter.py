@@ -31,6 +31,9 @@ from polity_cli.errors import (
     OutcomeUnknown,
     Paused,
     PolityError,
+    SerfAuthError,
+    SerfProtocolError,
+    SerfUntrusted,
     SlotTaken,
 )
 from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
@@ -600,6 +603,8 @@ class Waiter:
         """Return a hint if the wait needs a person, which makes its message a warning."""
         if isinstance(why, LostElection) and why.is_gone:
             return why.hint
+        if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
+            return why.hint or "see `polity doctor`"
         if self._job.is_block and not isinstance(why, _REFUSALS | NotFit):  # programs show only warnings
             return why.hint or "see `polity doctor`"
         return ""

@@ -42,7 +42,8 @@ class SerfConfig(NamedTuple):
     """Serf's settings by their source, a file or `COMMAND_LINE`. Later sources override earlier sources.
 
     Serf reads every JSON file in `directory`, which is empty if Serf has no such directory. `unreadable` has
-    the error for each file that is not among the sources. `cwd` and `uid` are those of Serf's process.
+    the error for each file that is not among the sources. `cwd`, `uid` and `command` are those of Serf's
+    process.
     """
 
     directory: str
@@ -50,6 +51,7 @@ class SerfConfig(NamedTuple):
     unreadable: dict[str, str]
     cwd: str = "/"
     uid: int | None = None
+    command: tuple[str, ...] = ()
 
     def text(self, key: str) -> str:
         """Return a setting's value as another process must use it, or "" if no source has the setting."""
@@ -109,7 +111,7 @@ def _config_of(process: Path) -> SerfConfig:
         elif option in _TEXTS:
             options[_TEXTS[option]] = value
     directory = next(filter(os.path.isdir, reversed(paths)), "")
-    return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process))
+    return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process), command=tuple(words))
 
 
 def _options(words: list[str]) -> Iterator[tuple[str, str]]:

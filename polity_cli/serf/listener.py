@@ -59,7 +59,7 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
         _last_users[addr] = uid
         return
     raise SerfUntrusted(
-        f"the program at {addr} runs as the user {_account(uid) or uid}, and does not get Serf's token",
+        f"the program at {addr} runs as the user {account_name(uid) or uid}, and does not get Serf's token",
         hint="see with `ss -ltnp` what listens there, and end it unless it is your Serf. Only if it is, "
         "name its user as rpc_user in polity.toml, or in POLITY_RPC_USER",
     )
@@ -80,14 +80,14 @@ def _may_be_serf(uid: int, addr: str) -> bool:
 
 
 def _is_user(uid: int, user: str) -> bool:
-    return bool(user) and (user == str(uid) or user == _account(uid))
+    return bool(user) and (user == str(uid) or user == account_name(uid))
 
 
 def _is_service(uid: int) -> bool:
     """Whether only root can start a program with this ID: a system user's, or a container's."""
     if uid in _SYSTEM_USERS or uid in _DYNAMIC_USERS:
         return True
-    return uid != _NOBODY and not _account(uid) and all(owner in _SYSTEM_USERS for owner in _lenders(uid))
+    return uid != _NOBODY and not account_name(uid) and all(owner in _SYSTEM_USERS for owner in _lenders(uid))
 
 
 def _is_outside(uid: int) -> bool:
@@ -97,7 +97,8 @@ def _is_outside(uid: int) -> bool:
     return False
 
 
-def _account(uid: int) -> str:
+def account_name(uid: int) -> str:
+    """Return the name of a user, or "" if the ID has no account."""
     with suppress(KeyError):
         return pwd.getpwuid(uid).pw_name
     return ""

@@ -46,6 +46,16 @@ def process_at(rpc_addr: str) -> Path | None:
     return None if rpc is None else _process_of(rpc)
 
 
+def running_agents() -> Iterator[Path]:
+    """Yield the folder in /proc of each `serf agent` in this network namespace that this user may inspect."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            program, *arguments = (process / "cmdline").read_bytes().split(b"\0")
+            is_agent = os.path.basename(program) == b"serf" and arguments[:1] == [b"agent"]
+            if is_agent and (process / "ns/net").samefile("/proc/self/ns/net"):
+                yield process
+
+
 def user_of(process: Path) -> int:
     """Return the effective user ID of the process with this folder in /proc. Raises OSError."""
     # The folder's owner is root for a process that has changed its user.

@@ -166,6 +166,8 @@ def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) ->
     before = after = ""  # a key that follows a table would belong to that table
     if settings.rpc_addr != DEFAULT_RPC_ADDR and "rpc_addr" not in machine.toml_keys:
         before += f"rpc_addr = {json.dumps(settings.rpc_addr)}\n"
+    if settings.rpc_user and "rpc_user" not in machine.toml_keys:
+        before += f"rpc_user = {json.dumps(settings.rpc_user)}\n"
     if settings.rpc_auth_file and not machine.settings.rpc_auth_file:
         # The hook runs as Serf's user. An agent under strict.conf can read only root's files.
         yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True, is_for_serf=not node.has_agent)

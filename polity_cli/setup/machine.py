@@ -8,16 +8,18 @@ from typing import NamedTuple
 
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import entered_record, node_name
+from polity_cli.config.environment import SYSTEM_CONFIG
 from polity_cli.config.file import read_config
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
-from polity_cli.errors import BadConfiguration, SerfUnreachable, SerfUntrusted
+from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
 from polity_cli.serf.listener import check_user
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
+from polity_cli.setup.existing_serf import SerfAccess
 from polity_cli.setup.keys import KEYRING
 from polity_cli.system import systemd
 
@@ -30,7 +32,7 @@ _IDENTITY = (
 
 
 class Paths(NamedTuple):
-    config: str = "/etc/polity/polity.toml"
+    config: str = SYSTEM_CONFIG
     serf_directory: str = DEFAULT_DIRECTORY
     keyring: str = KEYRING
 
@@ -101,11 +103,13 @@ class LocalMachine(NamedTuple):
         return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
 
 
-def inspect_machine(paths: Paths) -> LocalMachine:
+def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMachine:
     """Read the files and ask the running Serf. Raises BadConfiguration and SerfError."""
     # The units see neither this shell's environment nor this user's configuration.
     path = paths.config if os.path.exists(paths.config) else os.devnull
-    settings = load(config=path, environ={})
+    toml_keys = read_config(path).values.keys()
+    access = access or SerfAccess()
+    settings = access.complete(load(config=path, environ={}), has_address="rpc_addr" in toml_keys)
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
     if settings.rpc_auth or config.text("rpc_auth"):
@@ -116,11 +120,12 @@ def inspect_machine(paths: Paths) -> LocalMachine:
     if not config.directory:
         raise BadConfiguration(
             "Serf runs without -config-dir, so it would not read a new file",
-            hint=f"add -config-dir={paths.serf_directory} to its command, create the folder, restart Serf",
+            hint="to use this Serf as it is, start `polity agent --vote` instead. Otherwise add "
+            f"-config-dir={paths.serf_directory} to its command, create the folder, and restart Serf",
         )
-    toml_keys = read_config(path).values.keys()
     if "rpc_addr" not in toml_keys:
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
+    access.check_found(settings.rpc_addr)
     settings = settings._replace(rpc_auth=settings.rpc_auth or config.text("rpc_auth") or None)
     serf = _running_serf(settings)
     if serf is None and unit is not None and not unit.pid and not unit.is_masked:
@@ -144,6 +149,11 @@ def _running_serf(settings: Settings) -> RunningSerf | None:
             me = members.pop(node_name(serf))
             is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
             return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
+    except SerfAuthError as error:
+        error.hint = "name a file that contains the running Serf's RPC token with --rpc-auth-file"
+        if settings.rpc_auth_file:
+            error.hint = f"write the running Serf's RPC token into {settings.rpc_auth_file}"
+        raise
     except SerfUntrusted:
         raise
     except SerfUnreachable:

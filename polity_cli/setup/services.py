@@ -1,10 +1,13 @@
 """Writes a node's files, and starts its services."""
 
+import grp
 import os
 import pwd
 import shlex
+import stat
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.client.client import open_session
@@ -12,6 +15,8 @@ from polity_cli.client.connect import is_agent_up
 from polity_cli.client.reports import read_reports
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.serf.config import COMMAND_LINE
+from polity_cli.serf.listener import account_name
 from polity_cli.setup.files import NewFile, SetupChanges, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
@@ -48,10 +53,7 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
         steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start and machine.original is None))
         steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
     elif needs_start:
-        command = shlex.join(["serf", "agent", f"-config-dir={machine.config.directory}"])
-        steps.by_hand.append(
-            command if machine.serf is None else f"{command}   # in place of the running Serf"
-        )
+        steps.by_hand.append(_serf_command(machine))
     is_outdated = any(file.path == machine.paths.config for file in changes.files)
     if not node.has_agent:
         if agent is not None and (agent.pid or agent.is_enabled):
@@ -67,6 +69,20 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
     elif is_outdated:
         steps.by_hand.append("polity agent   # in place of the running agent")
     return steps
+
+
+def _serf_command(machine: LocalMachine) -> str:
+    """Return the command that starts Serf by hand. A running Serf keeps its options, folder and user."""
+    config = machine.config
+    words = list(config.command or ["serf", "agent", f"-config-dir={config.directory}"])
+    if config.sources.get(COMMAND_LINE, {}).get("encrypt_key"):  # the output may go into a log
+        return "# restart the running Serf, with the same options and as the same user"
+    if config.cwd != "/":
+        words = ["env", f"--chdir={config.cwd}", *words]
+    if config.uid:
+        words = ["runuser", "-u", account_name(config.uid) or str(config.uid), "--", *words]
+    command = shlex.join(words)
+    return command if machine.serf is None else f"{command}   # in place of the running Serf"
 
 
 def _has_old_settings(machine: LocalMachine, agent_pid: int) -> bool:
@@ -102,6 +118,31 @@ def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Comm
         yield ("stop", name)
 
 
+def give_state_to_serf(machine: LocalMachine) -> None:
+    """Let the hook, which runs as Serf's user, write to the state directory. Raises Unfit.
+
+    A directory that the operator has already given to another user or to a group stays as it is.
+    """
+    uid = _serf_uid(machine)
+    folder = os.path.realpath(machine.settings.state_dir)
+    if uid in (0, _SAME_ID):
+        return
+    try:
+        os.makedirs(folder, 0o755, exist_ok=True)
+        info = os.stat(folder)
+        if info.st_uid != 0 or info.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+            return
+        # The directory comes last, so that its new owner cannot replace an entry in the meantime.
+        for path in Path(folder).glob(f"{machine.settings.namespace}@*"):
+            os.chown(path, uid, _SAME_ID, follow_symlinks=False)
+        os.chown(folder, uid, _SAME_ID)
+    except OSError as error:
+        raise Unfit(
+            f"cannot give {folder} to Serf's user: {error.strerror}",
+            hint="correct that, and run this command again",
+        ) from None
+
+
 def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
     """Record that this machine is the node's. Raises Unfit."""
     identity = Identity(machine.settings.state_dir, machine.settings.namespace, node.name)
@@ -124,6 +165,8 @@ def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
             os.chown(folder, serf_uid, _SAME_ID)
         for file in changes.files:
             _write(file, serf_uid if file.is_for_serf else _SAME_ID)
+            if not file.is_for_serf and serf_uid > 0:
+                _share_by_private_group(file.path, serf_uid)
     except OSError as error:
         raise Unfit(
             f"cannot write {error.filename or 'a file'}: {error.strerror}",
@@ -150,6 +193,17 @@ def _write(file: NewFile, reader: int) -> None:
         os.chown(path, old.st_uid, old.st_gid)
     elif file.is_secret:
         os.chown(path, reader, _SAME_ID)
+
+
+def _share_by_private_group(path: str, uid: int) -> None:
+    """Let Serf's event handlers read a secret that root must own, if their user has a group to itself."""
+    with suppress(KeyError):  # the ID has no account
+        user = pwd.getpwuid(uid)
+        group = grp.getgrgid(user.pw_gid)
+        members = {*group.gr_mem, *(other.pw_name for other in pwd.getpwall() if other.pw_gid == user.pw_gid)}
+        if group.gr_name == user.pw_name and members == {user.pw_name}:
+            os.chown(path, _SAME_ID, user.pw_gid)
+            os.chmod(path, 0o640)
 
 
 def _serf_uid(machine: LocalMachine) -> int:

@@ -208,14 +208,14 @@ def test_serf_can_read_the_file_that_is_closed(set_up, token, tmp_path, monkeypa
     set_up(name="n1")
     token()
     if sign == "unit":
-        unit = Unit("dead", 0, True, False, f"serf agent -config-dir={tmp_path} ;", "123")
+        unit = Unit("dead", 0, True, False, f"serf agent -config-dir={tmp_path} ;", "54321")
         monkeypatch.setattr(machines.systemd, "find_unit", {"serf.service": unit}.get)
     elif sign == "process":
-        as_user(monkeypatch, 123)
+        as_user(monkeypatch, 54321)
     else:
-        os.chown(tmp_path / "lib/keyring", 123, -1)
+        os.chown(tmp_path / "lib/keyring", 54321, -1)
     set_up()
-    assert access(tmp_path / "polity-node.json") == (123, 0, 0o600)
+    assert access(tmp_path / "polity-node.json") == (54321, 0, 0o600)
 
 
 def as_user(monkeypatch, uid):
@@ -225,10 +225,10 @@ def as_user(monkeypatch, uid):
     )
 
 
-@pytest.mark.parametrize(("has_agent", "owner"), [(True, 0), (False, 123)])
+@pytest.mark.parametrize(("has_agent", "owner"), [(True, 0), (False, 54321)])
 def test_the_voter_can_read_its_copy_of_the_token(set_up, token, tmp_path, monkeypatch, has_agent, owner):
     (tmp_path / "a.json").write_text('{"node_name": "n1", "rpc_auth": "secret"}')
-    as_user(monkeypatch, 123)
+    as_user(monkeypatch, 54321)
     set_up(has_agent=has_agent)
     assert access(tmp_path / "rpc-token") == (owner, 0, 0o600)
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from polity_cli.cli.common import terminal
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.errors import PolityError
 
 
@@ -37,7 +38,7 @@ def report(answer: Answer, *, as_json: bool, code: int | None = None, is_error_s
     if as_json:
         data = dict(answer.data)
         if error is not None:
-            data |= {"error": str(error), "hint": error.hint, "exit_code": code}
+            data |= {"error": str(error), "hint": with_same_location(error.hint), "exit_code": code}
         # json.dumps writes ASCII, which every locale can print and which cannot control a terminal.
         is_written = terminal.write_answer(json.dumps(data))
     elif answer.text:
@@ -45,6 +46,6 @@ def report(answer: Answer, *, as_json: bool, code: int | None = None, is_error_s
     if error is not None and not is_error_shown:
         terminal.print_error(error)
     if answer.note and not as_json:
-        for line in answer.note.split("\n"):
+        for line in with_same_location(answer.note).split("\n"):
             terminal.say(line)
     return code if is_written else 1

@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Sequence
 
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.stderr import StderrWriter
 from polity_cli.errors import PolityError
 from polity_cli.system.log import JournalFormatter, LineFormatter, log_to, stderr_is_journal
@@ -40,7 +41,7 @@ def print_error(error: PolityError) -> None:
     """Write an error and its hint to stderr."""
     say(f"polity: {error}")
     if error.hint:
-        say(f"  {error.hint}")
+        say(f"  {with_same_location(error.hint)}")
 
 
 def say(text: str) -> None:

@@ -1,5 +1,6 @@
 """What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
 
+import os
 from contextlib import nullcontext
 from datetime import UTC, datetime
 
@@ -7,6 +8,8 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
 from polity_cli.cli.services.add import own_program, preview
+from polity_cli.config.environment import SYSTEM_CONFIG
+from polity_cli.config.settings import Settings, environment_warnings
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.jobs import admission, install
@@ -27,8 +30,10 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
     """Check the job and add it. Raises PolityError."""
     on_calendar(job.schedule, datetime.now(UTC))  # it refuses lines that cron does not know either
     admission.check_command(job, _warn)
+    for warning in environment_warnings(invocation.settings, "the job"):
+        _warn(warning)
     if not systemd.is_running():
-        return _for_cron(job, dry_run=dry_run)
+        return _for_cron(job, invocation.settings, dry_run=dry_run)
     if not dry_run:
         install.check_root()
     tied = {tie.definition().role for tie in Tie.all()}
@@ -95,8 +100,11 @@ def _facts(job: JobDefinition, now: datetime) -> dict[str, object]:
     }
 
 
-def _for_cron(job: JobDefinition, *, dry_run: bool) -> Answer:
+def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answer:
     """Answer with a line for a crontab, on a machine without systemd."""
+    if settings.config and settings.config != SYSTEM_CONFIG:
+        # The job's user would not find a file in this user's home, and with it Serf's address and token.
+        job = job._replace(options={**job.options, "config": os.path.abspath(settings.config)})
     line = crontab_line(job, own_program())
     error = Unfit(
         f"{job.role} was not added, because systemd does not run this machine's services",

@@ -3,6 +3,7 @@
 import click
 
 from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable
@@ -30,7 +31,7 @@ def doctor(as_json: bool, location: Location) -> int:
         for finding in findings:
             lines.append(f"{finding.level:4}  {finding.check}: {printable(finding.text)}")
             if finding.advice:
-                lines.append(f"      {printable(finding.advice)}")
+                lines.append(f"      {printable(with_same_location(finding.advice))}")
         failed = [finding.check for finding in findings if finding.level == FAIL]
         error = None
         if failed:

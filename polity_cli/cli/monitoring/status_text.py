@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from polity_cli.cli.common.electorate_text import counted
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
@@ -66,7 +67,10 @@ def _problems(work: Work, most: int | None) -> list[str]:
     lines = [printable(work.headline)]
     for problem in work.problems[:most]:
         mark = "FAIL" if problem.level is Level.ERROR else "warn"
-        lines += [f"{mark}  {printable(problem.text)}", f"      {printable(problem.hint)}"]
+        lines += [
+            f"{mark}  {printable(problem.text)}",
+            f"      {printable(with_same_location(problem.hint))}",
+        ]
     kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
     lines += _rest(len(work.problems), most)
     if kinds:

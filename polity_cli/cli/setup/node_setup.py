@@ -20,6 +20,7 @@ from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
 from polity_cli.setup import clone, first_run, services
 from polity_cli.setup.addresses import GossipAddress
+from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
 from polity_cli.setup.node import NodeSetup, SetupRequest
@@ -58,6 +59,16 @@ _OPTIONS = (
         is_flag=True,
         help="Serve the status page, metrics and checks for load balancers, on port 7380.",
     ),
+    click.option(
+        "--rpc-addr",
+        metavar="HOST:PORT",
+        help="The RPC address of a Serf agent that already runs here [default: $SERF_RPC_ADDR].",
+    ),
+    click.option(
+        "--rpc-auth-file",
+        metavar="FILE",
+        help="A file with Serf's RPC token [default: the token in Serf's configuration].",
+    ),
     click.option("--dry-run", is_flag=True, help="Show the files and commands, and change nothing."),
     seconds_option("--timeout", 60, "How long to wait until the node works."),
     json_option,
@@ -69,6 +80,7 @@ class SetupOptions(NamedTuple):
     dry_run: bool
     timeout: float
     as_json: bool
+    access: SerfAccess
 
 
 def with_setup_options(function: Function) -> Callable[..., Any]:
@@ -77,20 +89,26 @@ def with_setup_options(function: Function) -> Callable[..., Any]:
     @wraps(function)
     def wrapped(*, dry_run: bool, timeout: float, as_json: bool, **given: Any) -> Any:
         request = SetupRequest(*(given.pop(name) for name in SetupRequest._fields))
-        return function(options=SetupOptions(request, dry_run, timeout, as_json), **given)
+        access = SerfAccess.of(given.pop("rpc_addr"), given.pop("rpc_auth_file"))
+        return function(options=SetupOptions(request, dry_run, timeout, as_json, access), **given)
 
     return add_options(wrapped, *_OPTIONS)
 
 
-def this_machine() -> LocalMachine:
+def this_machine(access: SerfAccess) -> LocalMachine:
     """Raises Unfit unless this user can set the machine up."""
     if os.geteuid() != 0:
         raise Unfit(
             "only root can set up a node",
-            hint="use sudo. To try polity as this user, on a cluster on this machine, run `polity demo`",
+            hint="use sudo. If Serf already runs here, no setup is needed: start `polity agent --vote`. "
+            "To try polity without a cluster, run `polity demo`",
         )
     serf_program()
-    return inspect_machine(Paths())
+    machine = inspect_machine(Paths(), access)
+    is_chosen = "rpc_addr" in machine.toml_keys or machine.node_file in machine.config.sources
+    if machine.serf is None and not is_chosen:
+        check_no_other_serf(machine.settings.rpc_addr, machine.paths.config)
+    return machine
 
 
 def set_up(
@@ -127,6 +145,8 @@ def set_up(
     if original := machine.original:
         terminal.say(f"moved the files of {original.name} to {clone.move_inherited_files(machine, original)}")
     services.write_files(machine, changes)
+    if not node.has_agent:
+        services.give_state_to_serf(machine)
     services.claim_machine(machine, node)
     for file in changes.files:
         terminal.say(f"wrote {file.path}")

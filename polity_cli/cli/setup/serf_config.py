@@ -2,6 +2,7 @@
 
 import json
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 
 import click
@@ -9,9 +10,11 @@ import click
 from polity_cli.cli.common.answer import Answer, report
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.config.direct import DirectSettings
-from polity_cli.config.settings import Settings
+from polity_cli.config.serf_handler import state_dir_obstacle
+from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.errors import PolityError
+from polity_cli.serf.config import read_serf_config
 from polity_cli.voter.serf_handlers import event_handlers
 
 
@@ -57,14 +60,27 @@ def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
         if direct.enabled:
             note = f"open TCP port {direct.port} between the voters, besides Serf's own port"
     else:
-        if settings.rpc_auth and not settings.rpc_auth_file:
-            note = (
-                "the token in SERF_RPC_AUTH is not part of this output: set that variable for serf too, or "
-                "name a file that has the token with --rpc-auth-file"
-            )
+        note = "\n".join(_notes_for_hook(settings))
         config["event_handlers"] = event_handlers(settings)
     if obstacle:
         note = f"{note}\nthis output has no tag. {obstacle}".lstrip()
     elif for_agent and not no_tag:  # the setting may be in a file that this process cannot find or read
         note = f"{note}\nif Serf has a tags_file, it does not start with this output: use --no-tag".lstrip()
     return Answer({}, json.dumps(config, indent=2), note=note)
+
+
+def _notes_for_hook(settings: Settings) -> Iterator[str]:
+    """Yield what would keep the hook from working with the Serf agent of this machine."""
+    serf = read_serf_config(settings.rpc_addr)
+    address = serf.text("rpc_addr")
+    if serf.uid is None and settings.rpc_addr == DEFAULT_RPC_ADDR and address not in ("", DEFAULT_RPC_ADDR):
+        yield f"Serf's configuration has the RPC address {address}: run this command again with --rpc-addr"
+    if settings.rpc_auth and not settings.rpc_auth_file:
+        yield (
+            "the token in SERF_RPC_AUTH is not part of this output: set that variable for serf too, or "
+            "name a file that has the token with --rpc-auth-file"
+        )
+    elif serf.text("rpc_auth") and not settings.rpc_auth_file:
+        yield "Serf requires an RPC token: put it into a file, and name that file with --rpc-auth-file"
+    if obstacle := state_dir_obstacle(settings, serf.uid):
+        yield obstacle
