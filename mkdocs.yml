@@ -17,6 +17,7 @@ validation:
 nav:
   - Start:
       - Overview: index.md
+      - elections.md
       - tutorial.md
       - concepts.md
       - guarantees.md
@@ -27,7 +28,6 @@ nav:
       - jobs.md
       - locks.md
       - running.md
-      - elections.md
       - failover.md
       - library.md
       - watching.md

@@ -103,6 +103,7 @@ _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
         "hosts/test_debian.py",
+        "hosts/test_election_guide.py",
         "hosts/test_groups.py",
         "hosts/test_one_connection.py",
         "hosts/test_rejoining.py",

@@ -9,7 +9,7 @@ from functools import partial
 from tests.hosts.hosts import wait_for
 from tests.hosts.machine import ROOT
 
-_COMMAND = re.compile(r"^(db[\w,]+) # (.+?)(?:  +# .*)?\n((?:(?!db[\w,]+ # |```).*\n)*)", re.MULTILINE)
+_COMMAND = re.compile(r"^(db[\w,]+) [#$] (.+?)(?:  +# .*)?\n((?:(?!db[\w,]+ [#$] |```).*\n)*)", re.MULTILINE)
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _LIMIT_S = 90
 

@@ -1,0 +1,123 @@
+"""Runs the examples of docs/elections.md as written, as an ordinary user, with real Serf agents and cron."""
+
+import json
+import re
+import shlex
+import time
+
+import pytest
+
+from tests.hosts.hosts import on_all, wait_for
+from tests.hosts.machine import ROOT
+from tests.hosts.tutorial import steps
+from tests.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
+from tests.support.pages import blocks
+
+GUIDE = "docs/elections.md"
+_RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
+
+
+def install(host):
+    """Give ops the guide's files, and stand-ins for the reader's own scripts."""
+    configure, *scripts = blocks("elections", "sh")
+    add_user(host)
+    host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/; echo 2.1 >version"))
+    host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
+    host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
+    files = dict(zip(("on-failure", "on-deploy", "on-version", "runbook"), scripts, strict=True))
+    files |= dict.fromkeys(("remove-backend", "migrate-database", "promote", "send-report"), _RECORD_CALL)
+    for name, text in files.items():
+        host.install(f"{HOME}/bin/{name}", text, mode=0o755)
+    host.do(as_ops(f"{SERF_ENV}\n{configure}"))
+
+
+def start_serf_with_handlers(host, **settings):
+    start_serf(host, **json.loads(blocks("elections", "json")[0]), **settings)
+
+
+def calls(site, script):
+    path = site.shared / script
+    return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
+
+
+def follow(site, heading):
+    for name, command, shown in steps(GUIDE, heading):
+        done = site[name].run(as_ops(command))
+        output = done.stdout + done.stderr
+        assert set(shown) <= set(output.splitlines()), output
+        assert done.returncode == (3 if output.startswith("polity: db1 holds") else 0), output
+
+
+def serf(host, verb):
+    """Run the guide's `serf VERB` command."""
+    command = re.search(rf"`(serf {verb} .+?)`", (ROOT / GUIDE).read_text())[1]
+    return host.do(as_ops(f"{SERF_ENV} {command}"))
+
+
+@pytest.mark.timeout(600)
+def test_the_guide(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf_with_handlers(host)
+    for name, command, _ in steps(GUIDE, "Setting up"):
+        site[name].do(as_ops(f"exec >agent.log 2>&1; {command}"))
+    wait_for(
+        lambda: all("voting as" in host.read(f"{HOME}/agent.log") for host in site.hosts), 60, "the agents"
+    )
+    follow(site, "From a shell")
+
+    # db1 gets the roles, so that its death makes cron and the handler take over.
+    db1.do(as_ops("polity elect report; polity elect cleanup"))
+    crontab = "".join(blocks("elections", "crontab"))
+    on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
+    db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
+    on_all(site, "touch /run/crond.reboot; systemctl enable --now cron")  # as if cron had run since the boot
+
+    assert [host.do(as_ops("bin/runbook")) for host in (db1, db2)] == [
+        "",
+        "Not promoting: db1 holds primary (term 3)\n",
+    ]
+    assert calls(site, "promote") == [["db1", "3"]]
+    program = as_ops(f"/opt/polity/bin/python -c {shlex.quote(blocks('elections', 'python')[0])}")
+    assert [host.do(program) for host in (db2, db3)] == [
+        "leading in term 1\n",
+        "not leading: db2 holds indexer (term 1)\n",
+    ]
+
+    serf(db1, "event")
+    wait_for(lambda: calls(site, "migrate-database"), 60, "the deployment")
+    deployer = db1.do(as_ops("polity who -q deployer")).strip()
+    assert re.findall(r"Response from '(\w+)': (.*)", serf(db2, "query")) == [(deployer, "2.1")]
+    assert calls(site, "migrate-database") == [[deployer, "2.1"]]
+
+    def wait_until_cron_is_idle():
+        wait_for(
+            lambda: (
+                5 < time.time() % 60 < 45
+                and all(host.run("pgrep -f 'elec[t] report'").returncode for host in site.hosts if host.is_on)
+            ),
+            90,
+            "the cron jobs to exit",
+        )
+
+    wait_for(lambda: calls(site, "send-report"), 150, "the first report")
+    wait_until_cron_is_idle()
+    before = calls(site, "send-report")
+    assert {name for (name,) in before} == {"db1"}
+    site.pull_plug(db1)
+    wait_for(lambda: calls(site, "send-report") != before, 150, "a report from another node")
+    wait_until_cron_is_idle()
+    after = calls(site, "send-report")[len(before) :]
+    assert [name for (name,) in after] == db2.do(as_ops("polity who -q report")).split()
+    assert [call[1:] for call in calls(site, "remove-backend")] == [["db1", "10.0.0.1"]]
+    subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
+    assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
+    assert [host.read(f"{HOME}/handlers.log") for host in (db2, db3)] == ["", ""]
+    follow(site, "When a holder dies")
+
+    site.plug_in(db1)
+    start_serf_with_handlers(db1, start_join=["10.0.0.2:8946"])
+    wait_for(lambda: "voting as db1" in db1.read(f"{HOME}/polity.log"), 90, "cron to start the agent")
+    assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
