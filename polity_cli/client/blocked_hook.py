@@ -6,7 +6,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
 
 _EXPLANATION = (
-    "polity is running inside a Serf event handler. Serf runs one handler at a time, so this node's hook "
+    "this is running inside a Serf event handler. Serf runs one handler at a time, so this node's hook "
     "cannot vote while Serf waits for that handler. Start `polity agent --vote` on each voter, or detach the "
     "work from the handler: `(polity elect ROLE && COMMAND) </dev/null >/dev/null 2>&1 &`"
 )

@@ -44,7 +44,7 @@ def error_of(
             assert tenure is not None
             assert tenure.holder is not None
             gone = gone_word(tenure, members)
-            hint = ""
+            hint = f"only one node can hold a role; `polity log {shell_word(role)}` shows its history"
             if gone:
                 recall = recall_words(role, tenure)
                 hint = f"if {tenure.holder} is gone for good, `{recall}` makes the role vacant"

@@ -77,7 +77,7 @@ def test_an_error_names_both_polities_of_a_cluster() -> None:
         who(cluster, record)
     assert f"n2, n3 in {POLITY.hex()}, which was asked" in str(caught.value)
     assert f"m1, m2, m3 in {b'polity-2'.hex()}" in str(caught.value)
-    assert "--namespace" in caught.value.hint
+    assert "another namespace" in caught.value.hint
     assert "`polity dissolve`" in caught.value.hint
     assert "may still take effect" not in caught.value.hint
 

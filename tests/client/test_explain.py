@@ -81,7 +81,7 @@ def test_a_lost_election_names_the_holder_and_the_term() -> None:
     assert isinstance(lost, LostElection)
     assert (str(lost), lost.exit_code) == ("n2 holds backup (term 7)", 3)
     assert (lost.holder, lost.term) == ("n2", 7)
-    assert "if n2 should not hold it, `polity recall --holder n2 --term 7 backup`" in lost.hint
+    assert "recall" not in lost.hint
     assert not lost.is_gone
 
 
@@ -157,7 +157,8 @@ def test_an_unknown_outcome_says_if_the_role_has_changed_since() -> None:
 )
 @pytest.mark.parametrize("verdict", [Verdict.LOST, Verdict.VACANT, Verdict.UNKNOWN])
 def test_a_command_in_a_hint_can_be_pasted_into_a_shell(role: str, verdict: Verdict) -> None:
-    hint = error(verdict, HELD, role=role).hint
+    members = [Node("n2", "failed", True)]
+    hint = error_of((Purpose.ELECT, role), outcome(verdict, HELD), five_voters(), members).hint
     start = hint.index("`polity ") + 1
     words = {
         Verdict.LOST: ["recall", "--holder", "n2", "--term", "7"],

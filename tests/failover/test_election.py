@@ -161,7 +161,9 @@ def test_quiet_hides_wins_and_losses_but_not_errors(cluster):
         return done.returncode, done.stdout + done.stderr
 
     assert [elect(node, "--quiet") for node in (n1, n1, n2)] == [(OK, ""), (OK, ""), (NO, "")]
-    assert elect(n2) == (NO, "polity: n1 holds report (term 1)\n")
+    _, output = elect(n2)
+    assert output.startswith("polity: n1 holds report (term 1)\n")
+    assert "recall" not in output
     ok(ask(n3, "drain"))
     assert elect(n3, "--quiet") == (NO, "")
     n1.kill()

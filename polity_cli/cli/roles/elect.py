@@ -87,7 +87,7 @@ def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_o
     if isinstance(decision.error, LostElection) and decision.error.is_gone:
         if failover is None:
             decision.error.hint += ". To replace such a holder automatically, add --take-over"
-        else:
+        elif failover.refusal:
             decision.error.hint = failover.refusal
     return _answer(session, decision, on_seats, failover.previous_holder if failover else None)
 
