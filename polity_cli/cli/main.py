@@ -23,8 +23,10 @@ _NOT_FOUND = 127
 
 def main() -> NoReturn:
     """Run the command line in `sys.argv`, and exit with one of the documented exit codes."""
-    # Importing a command creates tens of thousands of objects, none of them garbage, and the default
-    # threshold would scan them again and again. A still higher threshold would let a service grow.
+    # Imports create tens of thousands of objects, none of them garbage. Freezing skips those of Python and
+    # click, and the default threshold would scan the rest again and again. A still higher threshold would let
+    # a service grow.
+    gc.freeze()
     gc.set_threshold(10_000)
     # Escape the characters of a name that the locale cannot encode, instead of failing.
     for stream in (sys.stdout, sys.stderr):

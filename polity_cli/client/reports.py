@@ -11,8 +11,9 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.disks import HUNG_S
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, NodeReport, Phase, WorkReport
+from polity_cli.wire.report import CLEAR, REPORT, NodeReport, Phase, WorkReport
 
 NOW_S = 0.1
 """The `fresh_s` for what is true now. It leaves room for the way of the question."""

@@ -10,7 +10,8 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import HUNG_S, NodeReport, Origin, Phase, WorkReport
+from polity_cli.system.disks import HUNG_S
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 _REASON = "removed from its last node"
 

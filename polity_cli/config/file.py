@@ -7,7 +7,6 @@ import os
 import re
 import tomllib
 from collections.abc import Collection, Iterable
-from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.config.paths import expand_home, is_in_use
@@ -21,22 +20,22 @@ _VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s")
 
 # For a line that tomllib rejects, the first pattern that matches supplies the hint.
 _SYNTAX_HINTS = (
-    (re.compile("^```"), "remove the lines with ```, which mark a code block in Markdown"),
-    (re.compile(r"^\s*(;|//)"), "start a comment with #"),
+    ("^```", "remove the lines with ```, which mark a code block in Markdown"),
+    (r"^\s*(;|//)", "start a comment with #"),
     (
-        re.compile("[\u2018-\u201e\u00ab\u00bb]|= *[`\u00b4]"),
+        "[\u2018-\u201e\u00ab\u00bb]|= *[`\u00b4]",
         "the line has typographic quotes; write straight ones",
     ),
-    (re.compile(r"^\s*\[[\w.-]+[^]\w.\"'-]", re.ASCII), 'put this name in quotes: [roles."my job"]'),
-    (re.compile(r"^[^=#]*:"), 'write an equals sign between key and value: key = "text"'),
-    (re.compile(r";\s*$"), "remove the semicolon at the end"),
-    (re.compile(r"=\s*(?i:yes|no|on|off|true|false)\s*(#|$)"), "write true or false, in lower case"),
-    (re.compile(r"""=\s*("[^"]*|'[^']*)$"""), "a quote is missing at the end"),
-    (re.compile(r'=\s*"[^"]*\\'), "the line has a backslash: write a path with /"),
-    (re.compile(r"=\s*\d+,\d"), "write a decimal point: 1.5"),
-    (re.compile(r"=\s*0\d"), "write the number without a leading zero"),
-    (re.compile(r"=\s*\[?\s*[A-Za-z/~]"), 'put strings in quotes: key = "text"'),
-    (re.compile(r"=\s*\d+\s*[A-Za-z%]"), 'put a value with a unit in quotes: key = "5m"'),
+    (r"(?a)^\s*\[[\w.-]+[^]\w.\"'-]", 'put this name in quotes: [roles."my job"]'),
+    (r"^[^=#]*:", 'write an equals sign between key and value: key = "text"'),
+    (r";\s*$", "remove the semicolon at the end"),
+    (r"=\s*(?i:yes|no|on|off|true|false)\s*(#|$)", "write true or false, in lower case"),
+    (r"""=\s*("[^"]*|'[^']*)$""", "a quote is missing at the end"),
+    (r'=\s*"[^"]*\\', "the line has a backslash: write a path with /"),
+    (r"=\s*\d+,\d", "write a decimal point: 1.5"),
+    (r"=\s*0\d", "write the number without a leading zero"),
+    (r"=\s*\[?\s*[A-Za-z/~]", 'put strings in quotes: key = "text"'),
+    (r"=\s*\d+\s*[A-Za-z%]", 'put a value with a unit in quotes: key = "5m"'),
 )
 _DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
 
@@ -76,7 +75,8 @@ def read_config(path: str) -> ConfigFile:
 
 def read_text(path: str) -> str:
     """Return the text of a file. Raises OSError, and UnicodeDecodeError for other encodings."""
-    return decoded(Path(path).read_bytes())
+    with open(path, "rb") as file:
+        return decoded(file.read())
 
 
 def _read_toml(path: str) -> dict[str, object]:
@@ -164,4 +164,4 @@ def _syntax_hint(line: str) -> str:
     invisible = invisible_in(line)
     if invisible is not None:
         return f"the line contains an invisible character, {invisible}: type it anew"
-    return next((hint for pattern, hint in _SYNTAX_HINTS if pattern.search(line)), _DEFAULT_SYNTAX_HINT)
+    return next((hint for pattern, hint in _SYNTAX_HINTS if re.search(pattern, line)), _DEFAULT_SYNTAX_HINT)

@@ -13,7 +13,6 @@ current tenure is known from a query.
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from statistics import median_low
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
@@ -106,7 +105,8 @@ def merged(
         is_current = current is not None and (term, claim) == (current.term, current.claim)
         if is_chosen or is_current or any(_follows(later, term, claim) for later in chosen.values()):
             times = [entry.at for entry in announced or newest]
-            at = min(times) if earliest else median_low(times)
+            # Not statistics.median_low, whose imports would slow down the start of every command.
+            at = min(times) if earliest else sorted(times)[(len(times) - 1) // 2]
             reason = max(entry.reason for entry in entries)
             chosen[term, claim] = newest[0]._replace(at=at, is_chosen=True, reason=reason)
     return list(chosen.values())

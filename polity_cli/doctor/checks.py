@@ -37,11 +37,10 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
-from polity_cli.system.disks import hung_disk
+from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import ledger_path
-from polity_cli.wire.report import HUNG_S
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:

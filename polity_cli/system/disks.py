@@ -5,6 +5,9 @@ import subprocess
 
 from polity_cli.errors import Unfit
 
+HUNG_S = 3.0
+"""An election takes up to three writes, so a slower disk fails it within the default time limit."""
+
 
 def hung_disk(folder: str) -> Unfit:
     return Unfit(

@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
+from polity_cli.system.disks import HUNG_S
+
 REPORT, TELL, CLEAR = "report", "tell", "clear"
 """The topics of `transport/questions.py`: to read a report, to add to it, and to remove a role from it."""
-HUNG_S = 3.0
-"""An election takes up to three writes, so a slower disk fails it within the default time limit."""
 STEADY_S = 5.0
 """A start has succeeded once the service has been up this long. Most servers read their files sooner."""
 LONGEST_START_S = 600

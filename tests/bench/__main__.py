@@ -32,7 +32,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from tests.bench.changes import measure_changes
-from tests.bench.etcd import measure_beside_etcd
+from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.fleet import FEWEST_NODES, PARTS, measure_fleet
@@ -47,6 +47,7 @@ from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_mach
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
+from tests.bench.start import measure_elect_start
 from tests.bench.status import measure_status
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
@@ -84,6 +85,7 @@ def main() -> None:
             "notify",
             "pacemaker",
             "crowded",
+            "start",
         ),
         default="elections",
         help="elections; how long a role has no living holder (needs root); many roles and voters; "
@@ -102,6 +104,7 @@ def main() -> None:
         "the delay of notifications; "
         "what ten tied services cost, and a planned move, beside Pacemaker (needs root); "
         "whether busy processes stop those services (needs root); "
+        "how long `polity elect` takes from a shell; "
         "or whether 100,000 elections in one process leave memory and open files where they were",
     )
     parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
@@ -125,6 +128,9 @@ def main() -> None:
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
+    elif options.what == "start":
+        with three_voters() as (node, _):
+            measure_elect_start(report, 25 if options.quick else 100, node)
     elif options.what == "takeover":
         measure_take_overs(report, 2 if options.quick else 10, options.lease)
     elif options.what == "recipes":

@@ -4,11 +4,12 @@ import os
 import resource
 import subprocess
 import sys
+import time
 from tempfile import TemporaryDirectory
 
 from polity_cli.consensus.messages import Read
 from polity_cli.wire import codec
-from tests.support.releases import ROOT, export
+from tests.support.releases import LATEST, ROOT, export
 
 _RELEASE = "290e780"
 """The budgets are multiples of this release, which avoided the standard library."""
@@ -49,3 +50,23 @@ def _processor_s(module, words, env):
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     assert done.stdout or "run" in words, "there was no answer"
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
+def measure_elect_start(report, rounds, node):
+    """Measures `polity elect`, relative to a Python that only imports the libraries that it cannot avoid."""
+    baseline = "import click, msgpack, sqlite3, tomllib, logging"
+    elect = f"from {_COMMAND} import main; main()"
+    with TemporaryDirectory() as release:
+        assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
+        times = {(baseline, ROOT): [], (elect, ROOT): [], (elect, release): []}
+        for _ in range(rounds):
+            for (program, source), taken in times.items():
+                command = [sys.executable, "-P", "-c", program, "elect", "start"]
+                began = time.perf_counter()
+                subprocess.run(
+                    command, env={**node.env, "PYTHONPATH": str(source)}, capture_output=True, check=True
+                )
+                taken.append(time.perf_counter() - began)
+    imports, now, before = times.values()
+    report.ratio("polity elect: time, to importing its libraries", now, imports, 1.8)
+    report.ratio(f"polity elect: time, to {LATEST}", now, before, 1.0)

@@ -42,6 +42,9 @@ def test_an_election_imports_nothing_of_founding_changes_of_voters_or_services(n
         "membership.",
         "run.",
         "http.",
+        "failover.",
+        "wire.report",
+        "statistics",
         "asyncio",
         "ssl",
     )

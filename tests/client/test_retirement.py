@@ -5,7 +5,8 @@ import pytest
 from polity_cli.client.retirement import retire_if_last
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import HUNG_S, NodeReport, Origin, Phase, WorkReport
+from polity_cli.system.disks import HUNG_S
+from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 EMPTY = NodeReport(clock_at=1.0)
 

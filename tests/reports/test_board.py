@@ -9,9 +9,10 @@ from polity_cli.config.settings import Settings
 from polity_cli.reports import board as board_module
 from polity_cli.reports.board import Board
 from polity_cli.reports.inspector import Inspector
+from polity_cli.system.disks import HUNG_S
 from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire.report import CLEAR, HUNG_S, REPORT, STEADY_S, NodeReport, WorkReport
+from polity_cli.wire.report import CLEAR, REPORT, STEADY_S, NodeReport, WorkReport
 
 WEB = WorkReport("web", "service", "run", command="1234", phase="standby")
 NIGHTLY = WorkReport("backup", "job", "run", line="0 3 * * *", zone="UTC")

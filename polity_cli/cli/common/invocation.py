@@ -33,9 +33,8 @@ from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, Outcom
 from polity_cli.maintenance.patience import Patience
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
-from polity_cli.system.disks import hung_disk
+from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire.report import HUNG_S
 
 T = TypeVar("T")
 _NEED_LEDGER = "dissolve", "voters rescue"

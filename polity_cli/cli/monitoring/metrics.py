@@ -9,7 +9,7 @@ from polity_cli.errors import BadInput
 from polity_cli.http.metrics import Metrics
 from polity_cli.status.status import Status
 from polity_cli.system import files
-from polity_cli.wire.report import HUNG_S
+from polity_cli.system.disks import HUNG_S
 
 
 @click.command(

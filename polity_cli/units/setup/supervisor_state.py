@@ -15,13 +15,13 @@ from polity_cli.run import pins
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.disks import HUNG_S
 from polity_cli.system.systemd import State, SubState, is_down
 from polity_cli.system.unit_files import read
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.tie import Line, Tie
-from polity_cli.wire.report import HUNG_S
 
 _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
 _START_S = 60.0
