@@ -12,12 +12,21 @@ from tests.cluster.commands import NO, OK, ledger_files, ledger_of, start
 from tests.cluster.maintenance import line_of, told
 from tests.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
-from tests.support.releases import BEFORE_PINS, BEFORE_WORK_LOCKS, LATEST, RELEASES, exported, install
+from tests.support.releases import (
+    BEFORE_PINS,
+    BEFORE_RECORDS,
+    BEFORE_WORK_LOCKS,
+    LATEST,
+    RELEASES,
+    exported,
+    install,
+)
 
 pytestmark = pytest.mark.slow
 WITH_USES = [
     pytest.param(BEFORE_WORK_LOCKS, marks=pytest.mark.release),
     pytest.param(BEFORE_PINS, marks=pytest.mark.release),
+    pytest.param(BEFORE_RECORDS, marks=pytest.mark.release),
     LATEST,
 ]
 

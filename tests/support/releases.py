@@ -13,7 +13,17 @@ from tests.support.needs import demand
 ROOT = Path(__file__).parents[2]
 _COMPILED = ROOT / "build" / "releases"
 """Each release is compiled only once, which takes seconds."""
-RELEASES = ("691cdb0", "290e780", "eca6b01", "4a22099b", "6632b7d2", "a8c065f", "3245c83", "a17877d2")
+RELEASES = (
+    "691cdb0",
+    "290e780",
+    "eca6b01",
+    "4a22099b",
+    "6632b7d2",
+    "a8c065f",
+    "3245c83",
+    "a17877d2",
+    "6dbe0d46",
+)
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
 BEFORE_RECORDS = "a17877d2"
