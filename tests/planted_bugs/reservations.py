@@ -10,7 +10,7 @@ from tests.planted_bugs.checks import ReservedRuns
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.reserved import TWO_PATHS, Pause, San, Scene
+from tests.simulation.runs.reserved import OWN_SUCCESSOR, TWO_PATHS, Pause, San, Scene
 from tests.simulation.runs.ties import Act
 
 CUT = Incident(3.0, "n0", Kind.PART, ("n0",))
@@ -79,6 +79,7 @@ def a_node_has_the_same_key_in_each_term(patch):
 )
 def the_reservation_is_not_read_back(patch):
     patch.setattr(reservations, "is_exclusive", lambda disk, key: True)
+    patch.setattr(reservations, "restore_blocked_paths", lambda disk, key, access: None)
 
 
 @bug(_finds("D2", Pause("n0", 3.0, at_end=(FORGETS, CUT))))
@@ -121,13 +122,18 @@ def the_holder_does_not_check_its_reservation(patch):
 
 
 @bug(_finds("D3", Incident(3.0, "n0", San.LOG_IN), span_s=4.0))
-def the_key_of_a_lost_session_counts_for_the_new_one(patch):
-    patch.setattr(scsi.ScsiDisk, "is_registered", lambda disk, key: key in disk.keys())  # noqa: SIM118
+def the_holder_does_not_check_that_its_paths_can_write(patch):
+    patch.setattr(scsi.ScsiDisk, "blocked_paths", lambda disk: [])
 
 
-@bug(_finds("D3", paths=TWO_PATHS, span_s=2.0))
+@bug(ReservedRuns(OWN_SUCCESSOR, "D3"))
+def a_blocked_path_keeps_its_old_registration(patch):
+    patch.setattr(reservations, "restore_blocked_paths", lambda disk, key, access: None)
+
+
+@bug(_finds("G4", paths=TWO_PATHS, span_s=2.0))
 def only_one_path_is_registered(patch):
-    patch.setattr(scsi.MultipathDisk, "register", scsi.ScsiDisk.register)
+    patch.setattr(scsi.MultipathDisk, "_register_paths", scsi.ScsiDisk._register_paths)
 
 
 @bug(_finds("D1", CUT, Incident(11.0, "n0", San.LOG_IN), paths=TWO_PATHS, stops_s=(12.0,), span_s=12.0))

@@ -1,10 +1,11 @@
-"""A disk with persistent reservations, and the tools by which nodes reach it. The rules are those of tgt."""
+"""A disk with persistent reservations, and the tools by which nodes reach it."""
 
 from itertools import count
 from subprocess import CompletedProcess
 
 from polity_cli.units.storage import devices, scsi
 
+_NOT_READY = 2
 _ILLEGAL = 5
 _UNIT_ATTENTION = 6
 _CONFLICT = 24
@@ -17,7 +18,7 @@ class _Refused(Exception):
 
 
 class Target:
-    """Each session is a registrant. Unlike tgt, a disk that `is_complete` can abort, and persist."""
+    """Models tgt, where each session is a registrant. A disk that `is_complete` can abort and persist."""
 
     def __init__(self, nodes, paths=("sda",), *, is_complete=False):
         self.paths = paths
@@ -61,7 +62,7 @@ class Target:
         self.down.discard((node, path))
         session = self.sessions[node, path] = next(self._numbers)
         if self._daemon_keys.get(node) in self.keys.values():
-            self.keys[session] = self._daemon_keys[node]
+            self._register(session, self._daemon_keys[node])
 
     def run(self, node, *words):
         try:
@@ -81,7 +82,7 @@ class Target:
             return ""
         session = self._reach(node, next(word for word in words if word.startswith("/dev/")))
         if tool == "sg_raw":
-            return _require(self._may_write(session), _CONFLICT)
+            return self._write(session, words)
         return self._read(options) if "--in" in options else self._change(session, options)
 
     def _reach(self, node, device):
@@ -92,6 +93,9 @@ class Target:
             self._attention.remove(session)
             raise _Refused(_UNIT_ATTENTION)
         return session
+
+    def _write(self, session, words):
+        _require(self._may_write(session), _CONFLICT)
 
     def _may_write(self, session):
         return self.reserved_by is None or session in self.keys
@@ -111,7 +115,7 @@ class Target:
     def _change(self, session, options):
         _require(self._is_complete or not options.keys() & {"--param-aptpl", "--preempt-abort"}, _ILLEGAL)
         if "--register-ignore" not in options:
-            _require(self.keys.get(session) == int(options["--param-rk"], 16), _CONFLICT)
+            _require(self.keys.get(session, 0) == int(options["--param-rk"], 16), _CONFLICT)
         other = int(options.get("--param-sark", "0"), 16)
         if "--clear" in options:
             self._clear()
@@ -127,7 +131,7 @@ class Target:
     def _register(self, session, key):
         self.keys[session] = key
         if not key:
-            del self.keys[session]
+            self._remove(session)
             if self.reserved_by == session:
                 self.reserved_by = None
 
@@ -139,12 +143,65 @@ class Target:
         if aborts:
             self.aborted |= victims
         for victim in victims - {session}:
-            del self.keys[victim]
+            self._remove(victim)
             self._attention.add(victim)
+
+    def _remove(self, session):
+        del self.keys[session]
 
     def _clear(self):
         self.keys.clear()
         self.reserved_by = None
+
+
+class LioTarget(Target):
+    """Models LIO with one portal group per path. All sessions of a node on a path share one write flag."""
+
+    def __init__(self, nodes, paths=("sda",)):
+        super().__init__(nodes, paths, is_complete=True)
+        self.has_directory = True
+        self.saves = 0
+        """How often a registration has rewritten the reservation file."""
+        self.standby_paths = set()
+        self._origins = {}
+        self._writable = set()
+
+    def _origin(self, session):
+        """Returns the node and the path of a session, also after it has ended."""
+        self._origins.update({number: origin for origin, number in self.sessions.items()})
+        return self._origins[session]
+
+    def _may_write(self, session):
+        if self.reserved_by is None:
+            return True
+        return self._origin(session) in {self._origin(self.reserved_by), *self._writable}
+
+    def _write(self, session, words):
+        _, path = self._origin(session)
+        is_mode_select = "15" in words
+        if is_mode_select:
+            super()._write(session, words)
+            raise _Refused(_ILLEGAL)
+        _require(path not in self.standby_paths, _NOT_READY)
+
+    def _register(self, session, key):
+        if session not in self.keys:
+            self._writable.add(self._origin(session))
+        super()._register(session, key)
+        _require(self.has_directory, _NOT_READY)
+        self.saves += 1
+
+    def _preempt(self, session, key, *, aborts):
+        _require(self._may_write(session), _CONFLICT)
+        super()._preempt(session, key, aborts=aborts)
+
+    def _remove(self, session):
+        super()._remove(session)
+        self._writable.discard(self._origin(session))
+
+    def _clear(self):
+        super()._clear()
+        self._writable.clear()
 
 
 def _require(condition, code):

@@ -12,15 +12,16 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks, mount_table
 from polity_cli.units.setup import disk_fence
-from polity_cli.units.storage import devices, scsi
+from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.shared import SharedDisks
 from polity_cli.units.tie import Tie
 from polity_cli.wire.report import NodeReport, WorkReport
 from polity_cli.wire.ties import Effect
-from tests.simulator.scsi import Target
+from tests.simulator.scsi import LioTarget, Target
 
 DB = Definition("db", ("srv.mount", "db.service"), fence="disk")
+TWO_PATHS = ("sda", "sdb")
 NO_QUORUM = Mock(side_effect=NoQuorum("no answer"))
 
 
@@ -109,8 +110,8 @@ def test_a_missing_tool_is_named_with_its_package(tmp_path, monkeypatch):
 class _Site:
     """The nodes a and b, of which a has reserved the disk."""
 
-    def __init__(self, patch, **options):
-        self.target = Target("ab", **options)
+    def __init__(self, patch, kind=Target, **options):
+        self.target = kind("ab", **options)
         self.target.attach(patch, lambda *words: self.target.run(self.node, *words))
         patch.setattr(Tie, "all", list)
         self.take("a", 1)
@@ -192,3 +193,93 @@ def test_only_the_last_node_with_the_fence_frees_the_disk(fence_of_a, news, writ
     monkeypatch.setattr(disk_fence, "storage_of", SharedDisks)
     assert news in disk_fence.leave(None, DB, had_fence=True)
     assert site.writers == list(writers)
+
+
+@pytest.mark.parametrize("paths", [("sda",), TWO_PATHS])
+def test_add_reports_the_missing_directory_of_lio_and_leaves_no_key(paths, monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=paths)
+    site.on("a").unfence(Mock(node="a"))
+    assert site.on("a").admit("a") == []
+    site.target.has_directory = False
+    with pytest.raises(Unfit, match="cannot save reservations") as refusal:
+        site.on("b").admit("b")
+    assert "`mkdir -p /etc/rtslib-fb-target/pr`" in refusal.value.hint
+    assert site.target.keys == {}
+
+
+@pytest.mark.parametrize("paths", [("sda",), TWO_PATHS])
+def test_a_directory_that_disappears_later_is_reported_and_does_not_disturb_the_holder(paths, monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=paths)
+    site.target.has_directory = False
+    assert not site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).flaws
+    with pytest.raises(Unfit, match="cannot save reservations"):
+        site.on("a").admit("a")
+    with pytest.raises(Unfit, match="cannot save reservations"):
+        site.take("b", 3)
+    assert site.writers == ["a"]
+
+
+def test_add_keeps_a_key_that_the_supervisor_has_just_registered(monkeypatch):
+    site = _Site(monkeypatch)
+    site.target.reserved_by = None
+    before = dict(site.target.keys)
+    site.on("a").admit("a")
+    assert site.target.keys == before
+
+
+def test_periodic_checks_and_adding_a_standby_register_nothing(monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=TWO_PATHS)
+    before = site.target.saves
+    site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop()))
+    site.on("b").admit("b")
+    site.on("b").check_standby(None)
+    assert site.target.saves == before
+
+
+def test_an_alua_standby_path_is_tested_and_not_assumed_to_be_fenced(monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=TWO_PATHS)
+    site.target.standby_paths.add("sdb")
+    assert site.on("b").prove_refusal("b") == ["/dev/dm-0 refuses writes from b, over /dev/sda, /dev/sdb"]
+    scsi.ScsiDisk("sdb").register(1)
+    with pytest.raises(Unfit, match="sdb is reserved, but does not refuse b"):
+        site.on("b").prove_refusal("b")
+
+
+def test_a_node_that_succeeds_itself_after_a_new_login_can_write_on_every_path(monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=TWO_PATHS)
+    for path in TWO_PATHS:
+        site.target.log_in("a", path)
+    site.take("a", 3)
+    assert (site.writers, site.target.writing_paths("a")) == (["a"], list(TWO_PATHS))
+
+
+def test_the_holder_restores_a_path_that_an_earlier_version_left_blocked(monkeypatch):
+    site = _Site(monkeypatch, LioTarget, paths=TWO_PATHS)
+    site.target.log_in("a", "sdb")
+    with monkeypatch.context() as earlier_version:
+        earlier_version.setattr(reservations, "restore_blocked_paths", Mock())
+        site.take("a", 3)
+    assert site.target.writing_paths("a") == ["sda"]
+    site.on("a").check_holder(Access(None, "a", 3, Mock(), Stop()))
+    assert site.target.writing_paths("a") == list(TWO_PATHS)
+
+
+def test_a_key_from_a_previous_login_does_not_prevent_a_failover(monkeypatch):
+    site = _Site(monkeypatch, LioTarget)
+    site.on("b")
+    scsi.ScsiDisk("sda").register(1)
+    site.target.log_in("b", "sda")
+    site.take("b", 3)
+    assert site.writers == ["b"]
+
+
+def test_a_key_that_appears_during_the_confirmation_is_removed_before_the_start(monkeypatch):
+    site = _Site(monkeypatch)
+    late_registrations = [("sg_persist", "--out", "--register-ignore", "--param-sark=0x1", "/dev/sda")]
+
+    def confirm():
+        if late_registrations:
+            site.target.run("a", *late_registrations.pop())
+
+    site.take("b", 3, confirm)
+    assert site.writers == ["b"]

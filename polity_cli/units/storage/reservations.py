@@ -88,6 +88,7 @@ def take(disk: ScsiDisk, key: Key, access: Access) -> None:
     try:
         disk.register(key.number)
         shut_out_others(disk, key, access)
+        restore_blocked_paths(disk, key, access)
     except PolityError:
         withdraw(disk, key)
         raise
@@ -96,7 +97,7 @@ def take(disk: ScsiDisk, key: Key, access: Access) -> None:
 def is_held(disk: ScsiDisk, key: Key) -> bool:
     """Return whether this node, and no other, can write. Raises Taken, Unfit."""
     found = reservation_of_node(disk, key)
-    return found is not None and disk.keys() == {found.key} and disk.is_registered(found.key)
+    return found is not None and disk.keys() == {found.key} and not disk.blocked_paths()
 
 
 def take_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
@@ -107,6 +108,7 @@ def take_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
         if not disk.is_registered(key.number):
             register_in_use(disk, key, access)
         shut_out_others(disk, key, access)
+        restore_blocked_paths(disk, key, access)
     except PolityError:
         withdraw(disk, key)
         raise
@@ -119,12 +121,32 @@ def register_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
     reservation_of_node(disk, key)
 
 
+def restore_blocked_paths(disk: ScsiDisk, key: Key, access: Access) -> None:
+    """Register again on the paths that cannot write although this node has the reservation.
+
+    LIO tracks write access per initiator and portal group. Removing the key of this node's previous session
+    therefore also blocks its new session, and only a new registration lifts that. The path that holds the
+    reservation is never blocked, so the disk stays reserved.
+    """
+    blocked = disk.blocked_paths()
+    if not blocked:
+        return
+    disk.unregister(key.number, blocked)
+    register_in_use(disk, key, access)
+    shut_out_others(disk, key, access)
+    if blocked := disk.blocked_paths():
+        raise Unfit(
+            f"this node has reserved {disk.path}, but cannot write through {', '.join(blocked)}",
+            hint=f"`sg_persist --read-full-status {blocked[0]}` shows which paths are registered",
+        )
+
+
 def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Remove the keys of earlier holders, and reserve the disk: steps 2 to 5 above."""
     for _ in range(_ROUNDS):
         others = confirmed_rivals(disk, key, access)
         with suppress(Conflict):  # a key has gone meanwhile, perhaps this node's
-            for other in sorted(others):
+            for other in in_removal_order(disk, others):
                 disk.preempt(key.number, other)
             if disk.reservation() is None:
                 disk.reserve(key.number)
@@ -140,6 +162,14 @@ def confirmed_rivals(disk: ScsiDisk, key: Key, access: Access) -> set[int]:
     others = disk.keys() - {key.number}
     access.confirm()
     return others
+
+
+def in_removal_order(disk: ScsiDisk, others: set[int]) -> list[int]:
+    """Put the reservation's key first. Until a path has the reservation, LIO may block it after a removal."""
+    found = disk.reservation() if len(others) > 1 else None
+    if found is None or found.key not in others:
+        return sorted(others)
+    return [found.key, *sorted(others - {found.key})]
 
 
 def is_exclusive(disk: ScsiDisk, key: Key) -> bool:

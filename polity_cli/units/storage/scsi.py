@@ -15,15 +15,17 @@ from polity_cli.units.storage import devices
 _TYPE = "--prout-type=5"
 _TYPE_NAME = "Write Exclusive, registrants only"
 # The exit codes of sg3_utils(8).
-_UNSUPPORTED = (5, 9)
+_NOT_READY = (2, 12, 13)
+_UNSUPPORTED = (5, 9, 19)
 _UNIT_ATTENTION = 6
 _CONFLICT = 24
 _ATTEMPTS = 8
 """A disk reports each event, such as a reset or a lost key, by failing one command."""
+_EMPTY_MODE_SELECT = ("--send=4 --infile=/dev/zero", "15 10 00 00 04 00")
 _HARMLESS_WRITES = (
     ("", "2a 00 00 00 00 00 00 00 00 00"),  # WRITE of no blocks, which QEMU answers by itself
     ("", "35 00 00 00 00 00 00 00 00 00"),  # SYNCHRONIZE CACHE
-    ("--send=4 --infile=/dev/zero", "15 10 00 00 04 00"),  # MODE SELECT of no pages
+    _EMPTY_MODE_SELECT,  # the only one that LIO refuses, and that an ALUA standby path processes
 )
 """The options of sg_raw, and commands that change nothing, but that a reservation refuses like any write."""
 _PACKAGES = {
@@ -33,6 +35,10 @@ _PACKAGES = {
     "multipathd": "multipath-tools",
 }
 UNREACHABLE_HINT = "check the storage, and this node's connection to it"
+_UNSAVED_HINT = (
+    "run `mkdir -p /etc/rtslib-fb-target/pr` on the storage server. That is Debian's path; elsewhere, create "
+    "pr in the directory that /sys/kernel/config/target/dbroot shows. If it exists, check that it is writable"
+)
 
 
 class Conflict(Unfit):
@@ -41,6 +47,10 @@ class Conflict(Unfit):
 
 class Unsupported(Unfit):
     """The disk does not know a command."""
+
+
+class NotReady(Unfit):
+    """The disk answers on a path, but cannot carry out a command there."""
 
 
 class Reservation(NamedTuple):
@@ -95,10 +105,51 @@ class ScsiDisk:
 
     def register(self, key: int) -> None:
         """Give each path this key, and so the right to write, whichever node has the reservation."""
-        self._send("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
+        try:
+            self._register_paths("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
+        except Unfit:
+            self.check_saving(key)
+            raise
+
+    def _register_paths(self, *options: str) -> None:
+        self._send(*options)
+
+    def check_registering(self, key: int) -> None:
+        """Register a temporary key and remove it again. A path that already has a key keeps that one.
+
+        Call this only for a disk without a reservation, where a key gives no additional access.
+        """
+        try:
+            self._send("--out", "--register", "--param-rk=0x0", f"--param-sark={key:#x}", *self._persistence)
+        except Conflict:
+            logger.debug("%s already has a key of this node", self.path)
+        except NotReady:
+            self.check_saving(key)
+            raise
+        finally:
+            self.unregister(key)
+
+    def check_saving(self, key: int) -> None:
+        """Raise Unfit if the storage has accepted this key, but cannot save it. No key changes.
+
+        When LIO cannot write its reservation file, it applies a registration and then reports "not ready".
+        """
+        try:
+            self.is_registered(key)
+        except NotReady:
+            if key not in self.keys():
+                raise
+            raise Unfit(
+                f"the storage of {self.path} cannot save reservations; on a Linux (LIO) target, the usual "
+                "cause is that the directory /etc/rtslib-fb-target/pr is missing",
+                hint=_UNSAVED_HINT,
+            ) from None
 
     def is_registered(self, key: int) -> bool:
-        """Return whether each path has this key. The list of keys also has those of lost sessions."""
+        """Return whether each path has this key. The list of keys also has those of lost sessions.
+
+        The storage saves its keys after this command, so periodic checks use `blocked_paths` instead.
+        """
         try:
             for path in self.paths():
                 self._replace_key(path, key, key)
@@ -106,9 +157,23 @@ class ScsiDisk:
             return False
         return True
 
-    def unregister(self, key: int) -> None:
-        """Remove this key from each path that answers."""
+    def blocked_paths(self) -> list[str]:
+        """Return the paths that the reservation keeps from writing. Paths that are down are left out."""
+        blocked = []
         for path in self.paths():
+            try:
+                _send_raw(path, *_EMPTY_MODE_SELECT)
+            except Conflict:
+                blocked.append(path)
+            except Unsupported:  # the disk looks at the empty data only after the reservation has let it pass
+                continue
+            except Unfit as error:
+                logger.debug("skips a path, because %s", error)
+        return blocked
+
+    def unregister(self, key: int, paths: list[str] | None = None) -> None:
+        """Remove this key from the given paths, by default from all. Paths that are down are skipped."""
+        for path in self.paths() if paths is None else paths:
             with suppress(Unfit):
                 self._replace_key(path, key, 0)
 
@@ -171,9 +236,8 @@ class MultipathDisk(ScsiDisk):
             )
         super().check_support()
 
-    def register(self, key: int) -> None:
-        """Also tell multipathd the key."""
-        options = ("--out", "--register-ignore", f"--param-sark={key:#x}", *self._persistence)
+    def _register_paths(self, *options: str) -> None:
+        """Register through mpathpersist, which also tells multipathd the key."""
         _output(self.path, run("mpathpersist", *options, self.path))
 
     def _ask_daemon(self, *words: str) -> str:
@@ -199,14 +263,21 @@ def disk_named(name: str) -> ScsiDisk:
 
 def refuses_writes(path: str) -> bool:
     """Return whether a reservation shuts out this path. No data changes in either case."""
-    for options, command in _HARMLESS_WRITES:
+    for write in _HARMLESS_WRITES:
         try:
-            _command(path, "sg_raw", "--readonly", *options.split(), path, *command.split())
+            _send_raw(path, *write)
         except Conflict:
             return True
         except Unsupported:
             continue
+        except NotReady:
+            if write == _EMPTY_MODE_SELECT:  # even a standby path has to process this one
+                raise
     return False
+
+
+def _send_raw(path: str, options: str, command: str) -> None:
+    _command(path, "sg_raw", "--readonly", *options.split(), path, *command.split())
 
 
 def _persist(path: str, *options: str) -> str:
@@ -225,6 +296,8 @@ def _command(path: str, *words: str) -> str:
         )
     if done.returncode in _UNSUPPORTED:
         raise Unsupported(f"{path} has no persistent reservations", hint=devices.OTHER_FENCES)
+    if done.returncode in _NOT_READY:
+        raise NotReady(f"{path} reports that it is not ready", hint=UNREACHABLE_HINT)
     return _output(path, done)
 
 

@@ -42,7 +42,11 @@ class SharedDisks(Storage):
         for disk in disks:
             found = reservations.reservation_of_role(disk, key)
             disk.check_support()
-            if found and not key.shares_node(found) and disk.is_registered(found.key):
+            if found is None:
+                disk.check_registering(self._role_key.number)
+            elif key.shares_node(found):
+                disk.check_saving(found.key)
+            elif disk.is_registered(found.key):
                 raise Unfit(f"{disk.path} cannot tell this node from the holder", hint=_OWN_SESSION_HINT)
         return [
             f"{disk.path} forgets its reservation when the storage restarts. Any node can then write to it, "

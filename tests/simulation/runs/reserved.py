@@ -21,7 +21,7 @@ from tests.simulation.runs.process import current
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.runs.ties import HOLDER, Act, Care, Mistake, Script, Ties
 from tests.simulator.electorates import ROLE
-from tests.simulator.scsi import Target
+from tests.simulator.scsi import LioTarget, Target
 
 TWO_PATHS = ("sda", "sdb")
 _WAY_S = 0.002
@@ -60,13 +60,23 @@ class Scene(NamedTuple):
     adopter: str = ""
     span_s: float = 20.0
     seed: int = 0
+    target: type[Target] = Target
+
+
+OWN_SUCCESSOR = Scene(
+    (Incident(2.0, "n0", San.LOG_IN), Incident(3.0, "n0", Kind.KILL_RUNNER)),
+    paths=TWO_PATHS,
+    span_s=20.0,
+    target=LioTarget,
+)
+"""A holder on LIO logs in again, and then starts a new term, in which it removes its old session's key."""
 
 
 class Reserved(Ties):
     def __init__(self, scene, script, schedule, folder):
         super().__init__(script, schedule, folder)
         self.span_s = scene.span_s
-        self.target = Target(self._machines, scene.paths)
+        self.target = scene.target(self._machines, scene.paths)
         self.moments = []
         self.paused_at = []
         self._net = self.environment.net
@@ -103,7 +113,10 @@ class Reserved(Ties):
         node = current().node
         if words[0] == "multipathd":
             return self.target.run(node, *words)
-        action = words[words.index("--in" if "--in" in words else "--out") + 1]
+        if words[0] == "sg_raw":
+            action = "sg_raw"
+        else:
+            action = words[words.index("--in" if "--in" in words else "--out") + 1]
         self._pass(node, f"before {action}")
         lock = self._lock
         has_disk = lock.holder in self._mounted or self._registered_in.get(lock.holder) == lock.term
@@ -240,7 +253,8 @@ def draw(seed):
         incidents += rng.choice(choices)
         pauses.append(Pause(node, at_s, number=rng.randrange(1, 20), lasts_s=rng.uniform(4.0, 12.0)))
     stops_s = tuple(rng.choices((0.1, 2.0, 15.0), k=3))
-    return Scene(tuple(incidents), tuple(pauses), paths, ("disk",) * 3, stops_s, span_s=55.0, seed=seed)
+    scene = Scene(tuple(incidents), tuple(pauses), paths, ("disk",) * 3, stops_s, span_s=55.0, seed=seed)
+    return scene._replace(target=rng.choice((Target, LioTarget)))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ import pytest
 
 from tests.judges.operation import Violation
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.reserved import TWO_PATHS, Pause, San, Scene, draw, play
+from tests.simulation.runs.reserved import OWN_SUCCESSOR, TWO_PATHS, Pause, San, Scene, draw, play
 from tests.simulation.runs.ties import Care, Repair
 
 MOVE = Incident(3.0, "n2", Kind.TRANSFER, ("n1",))
@@ -12,8 +12,8 @@ FORGETS = Incident(3.0, "n0", San.RESTART)
 STEPS = {
     "first start": (Scene(span_s=14.0), Pause("n0", 0.0), 22),
     "move": (Scene((MOVE,), span_s=16.0), Pause("n1", 3.0), 24),
-    "adoption": (Scene(adopter="n0", span_s=14.0), Pause("n0", 0.0), 22),
-    "forgotten keys": (Scene((FORGETS,)), Pause("n0", 3.0), 28),
+    "adoption": (Scene(adopter="n0", span_s=14.0), Pause("n0", 0.0), 26),
+    "forgotten keys": (Scene((FORGETS,)), Pause("n0", 3.0), 32),
 }
 """A scene, where its steps begin, and how many moments they have."""
 
@@ -51,6 +51,15 @@ def test_a_pause_at_each_step_harms_neither_the_disk_nor_the_next_holder(name, e
         done = play(scene._replace(pauses=(pause._replace(number=number),)))
         assert done.paused_at
         assert _nodes(done)[-1] != pause.node or len(done.starts) > 1, "another node has taken over"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("numbers", [[23], pytest.param(range(17, 41), marks=pytest.mark.release)])
+def test_a_pause_while_a_blocked_path_is_restored_harms_neither_the_disk_nor_the_next_holder(numbers):
+    partition = Incident(0.0, "n0", Kind.PART, ("n0",))
+    for number in numbers:
+        done = play(OWN_SUCCESSOR._replace(pauses=(Pause("n0", 7.0, number=number, at_end=(partition,)),)))
+        assert _nodes(done)[:2] == ["n0", "n1"]
 
 
 def test_no_disk_can_refuse_a_registration_that_a_pause_has_delayed_under_a_mount():
