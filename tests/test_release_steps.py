@@ -93,7 +93,7 @@ def test_a_change_repeats_only_the_steps_that_it_can_affect(checkout, steps):
     checkout.commit("CONTRIBUTING.md")
     assert checkout.release() == (0, ["check", "package"])
     checkout.commit("tests/machines/san.py")
-    assert checkout.release() == (0, ["check", "san-1", "san-2", "multipath", "layers", "package"])
+    assert checkout.release() == (0, ["check", "san-1", "san-2", "multipath", "layers", "lio", "package"])
     checkout.commit("polity_cli/new.py")
     assert checkout.release() == (0, steps)
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.machines import double_mount, events, mirror, nfs, san_events
+from tests.machines import double_mount, events, lio, mirror, nfs, san_events
 
 _TABLES: list[dict[Any, Any]] = [
     events.EVENTS,
     nfs.EVENTS,
     san_events.EVENTS,
+    lio.EVENTS,
     double_mount.EVENTS,
     mirror.EVENTS,
 ]

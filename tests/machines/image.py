@@ -11,10 +11,13 @@ PACKAGES = (
     "linux-image-amd64,tiny-initramfs,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"
     "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,"
     "postgresql,podman,crun,docker.io,docker-compose,apparmor,busybox-static,"
-    "open-iscsi,multipath-tools,sg3-utils,cryptsetup-bin,fdisk,mdadm,drbd-utils,nfs-kernel-server"
+    "open-iscsi,multipath-tools,sg3-utils,cryptsetup-bin,fdisk,mdadm,drbd-utils,nfs-kernel-server,"
+    "targetcli-fb"
 )
 CARDS = range(4)
 """Card 0 is the cluster's, card 1 the trial's, and cards 2 and 3 are for storage."""
+STORAGE_SERVER = 5
+"""The number of the machine that runs LIO. 3 is the witness, and 4 the database client."""
 
 _BOOT_MODULES = "virtio_pci,virtio_blk,virtio_net,virtio_rng,qemu_fw_cfg,crc32c_generic,ext4"
 _NOT_AT_BOOT = (
@@ -76,7 +79,7 @@ def _configure(root: Path) -> None:
         (root / inherited).unlink(missing_ok=True)
     (root / "etc/machine-id").write_text("")
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n10.0.0.1 db1\n10.0.0.2 db2\n")
-    for number in (1, 2):
+    for number in (1, 2, STORAGE_SERVER):
         for card in CARDS:
             (root / f"etc/systemd/network/db{number}-{card}.network").write_text(
                 f"[Match]\nMACAddress={mac(card, number)}\n"

@@ -7,7 +7,7 @@ import re
 from tests.hosts import recipe_pages
 from tests.machines.judges import check_file_system
 from tests.machines.site import Machine
-from tests.machines.target import PATHS, Target, path_to, wwid
+from tests.machines.target import PATHS, Target, TgtTarget, wwid
 from tests.machines.trial import PostgreSQL
 
 _MULTIPATH_CONF = b"""defaults {
@@ -44,10 +44,13 @@ class SAN(PostgreSQL):
     first_members = ""
 
     def set_up(self) -> None:
-        self.target = Target(self.site, self.luns)
+        self.target = self.create_target()
         self.site.on_both(self.attach)
         self.prepare_disks()
         super().set_up()
+
+    def create_target(self) -> Target:
+        return TgtTarget(self.site, self.luns)
 
     def attach(self, machine: Machine) -> None:
         self.target.attach(machine, self.cards)
@@ -67,17 +70,21 @@ class SAN(PostgreSQL):
         line = line.replace(" add ", f" add {self.first_members} ")
         return line.replace("--fence watchdog", "--fence disk")
 
-    def add(self, machine: Machine, fence: str = "disk") -> str:
-        """Types the recipe's last line again, with this fence."""
+    def add_command(self, fence: str = "disk") -> str:
+        """Returns the recipe's `service add` command, with this fence."""
         line = self.adapted(recipe_pages.commands(self.page, "Set it up")[-1])
         line = line.replace("--fence disk", f"--fence {fence}")
-        return machine.do(f"{line} --lease {self.lease_s} --timeout 60; sync")
+        return f"{line} --lease {self.lease_s} --timeout 60"
+
+    def add(self, machine: Machine, fence: str = "disk") -> str:
+        return machine.do(f"{self.add_command(fence)}; sync")
 
     # What the disks say, past polity
 
     def writable_paths(self, machine: Machine) -> int:
         """Counts the paths that accept a write. It goes to a sector that no layer uses."""
-        return sum(_accepts_write(machine, path_to(lun, card)) for lun in self.luns for card in self.cards)
+        paths = [self.target.path_to(lun, card) for lun in self.luns for card in self.cards]
+        return sum(_accepts_write(machine, path) for path in paths)
 
     def can_write(self, machine: Machine) -> bool:
         return self.writable_paths(machine) == len(self.luns) * len(self.cards)
@@ -88,7 +95,7 @@ class SAN(PostgreSQL):
 
     def persist(self, machine: Machine, options: str) -> str:
         """Runs sg_persist on the first path, again after each unit attention."""
-        command = f"sg_persist --no-inquiry {options} {path_to(1, self.cards[0])}"
+        command = f"sg_persist --no-inquiry {options} {self.target.path_to(1, self.cards[0])}"
         return machine.do(f"until {command}; do test $? = {_UNIT_ATTENTION}; done")
 
     def check_fence(self) -> None:
@@ -140,11 +147,14 @@ class Layers(SAN):
     device = "/dev/san/data"
     first_members = "luks-volume@vault volume-group@san srv.mount"
     _KEY = "/etc/cryptsetup-keys.d/vault.key"
-    _OPEN = f"cryptsetup open --key-file {_KEY} {path_to(2, PATHS[0])} vault"
+
+    @property
+    def _open_vault(self) -> str:
+        return f"cryptsetup open --key-file {self._KEY} {self.target.path_to(2, PATHS[0])} vault"
 
     def prepare_disks(self) -> None:
         db1, db2 = self.site.machines
-        first, second = (path_to(lun, PATHS[0]) for lun in self.luns)
+        first, second = (self.target.path_to(lun, PATHS[0]) for lun in self.luns)
         for machine in self.site.machines:
             machine.do(
                 f"""cd /usr/share/polity/docs/samples
@@ -158,10 +168,10 @@ class Layers(SAN):
             lvcreate --yes --extents 100%FREE --name data san
             cryptsetup luksFormat -q --label vault --pbkdf pbkdf2 --pbkdf-force-iterations 1000 \\
                 --luks2-keyslots-size 1M {second} {self._KEY}
-            {self._OPEN}; mkfs.ext4 -q /dev/mapper/vault 16M; udevadm settle; cryptsetup close vault"""
+            {self._open_vault}; mkfs.ext4 -q /dev/mapper/vault 16M; udevadm settle; cryptsetup close vault"""
         )
         db2.do(f"blockdev --rereadpt {first}; udevadm settle")
 
     def check_file_systems(self) -> None:
         self.holder.do(f"vgchange --activate y san; e2fsck -fn {self.device}; vgchange --activate n san")
-        self.holder.do(f"{self._OPEN}; e2fsck -fn /dev/mapper/vault; cryptsetup close vault")
+        self.holder.do(f"{self._open_vault}; e2fsck -fn /dev/mapper/vault; cryptsetup close vault")

@@ -8,7 +8,7 @@ import re
 from tests.hosts.machine import ROOT
 from tests.machines import events
 from tests.machines.san import SAN, Layers, Multipath
-from tests.machines.target import PATHS, path_to
+from tests.machines.target import PATHS
 
 
 def _expect_commits_elsewhere(trial: SAN) -> None:
@@ -161,7 +161,8 @@ def broken_fence_trial(trial: SAN) -> None:
 
 def freed_by_hand(trial: SAN) -> None:
     section = (ROOT / "docs/disk-fence.md").read_text().partition("## Freeing a disk")[2]
-    lines = re.findall(r"^# (sg_.+)", section.replace("/dev/sda", path_to(1, PATHS[0])), re.MULTILINE)
+    section = section.replace("/dev/sda", trial.target.path_to(1, PATHS[0]))
+    lines = re.findall(r"^# (sg_.+)", section, re.MULTILINE)
     trial.site.polity(f"pause {trial.role} --timeout 300")
     trial.standby.do("\n".join(["set +e", *lines]))
     assert not trial.keys(trial.standby), "keys are left"

@@ -2,6 +2,7 @@
 
 The only voter, db3, runs in that namespace without emulation: two cores do not carry three emulated voters.
 In a machine, /dev/vdb is the shared disk, and /dev/vdc an empty disk of its own.
+A third machine is the storage server for the LIO tests, and is switched off otherwise.
 """
 
 from __future__ import annotations
@@ -196,6 +197,7 @@ class Site:
             f"address add {_CLIENT}/32 dev switch0", f"route add {guest.FLOATING} dev switch0 src {_CLIENT}"
         )
         self.machines = (Machine(self, 1), Machine(self, 2))
+        self.storage_server = Machine(self, image.STORAGE_SERVER)
 
     def found(self, package: Path) -> None:
         self._start_serf()
