@@ -16,7 +16,6 @@ from typing import Any, ClassVar, Self
 from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.client.client import Client
-from polity_cli.client.drains import check_undrained, check_unreserved
 from polity_cli.client.explain import error_of
 from polity_cli.client.library_words import library_words, rewords_errors
 from polity_cli.client.seats import check_seats
@@ -24,12 +23,10 @@ from polity_cli.client.session import TENURES, Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.names import known_as
-from polity_cli.consensus.operation import Outcome, Purpose
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
 from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
@@ -43,9 +40,11 @@ from polity_cli.library.election import Election as Election
 from polity_cli.library.election import elect_node
 from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
-from polity_cli.maintenance.drain import undrain
+from polity_cli.maintenance.drain import Drain, undrain
 from polity_cli.maintenance.patience import TIMEOUT_S, Patience
+from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run.job import Bounds, Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
@@ -56,6 +55,8 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
+from polity_cli.view.reader import read_queue_view
+from polity_cli.view.standbys import waiting
 from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 
 
@@ -354,6 +355,8 @@ class Polity:
         wait: bool = False,
         reason: str = "",
         force: bool | None = None,
+        wait_for_jobs: bool = False,
+        until_up: bool = False,
     ) -> Election:
         """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
 
@@ -363,32 +366,38 @@ class Polity:
         If the work would run nowhere, because `to` does not stand by for it, `force=False` raises BadInput
         as `polity transfer` does, and `force=True` transfers the role. The default refuses for a service of
         `polity service add`. Any other role moves with a warning in the log, as its program may start later.
+
+        If `to` does not start a service, another standby takes over. A running `--with` job of the service is
+        interrupted and named in the log, unless `wait_for_jobs` is set. With `until_up`, the result is ready
+        once the service has been up on `to` for 5 s. Both waits count towards `timeout_s`, so raise that.
+        StillWorking is raised if the time runs out or the service fails on `to`.
         """
-
-        def check_standby(session: Session, name: str, deadline: Deadline) -> None:
-            try:
-                warning = self._backend.check_target(session, name, to, holder, term, deadline)
-            except BadInput:
-                if force is False or not session.tenure_of(lock_of(name), deadline=deadline).is_unused:
-                    raise
-                warning = f"{to} is no fit standby for {name}, so its work may stop; force=False refuses that"
-            if warning:
-                self.log.warning("%s", warning)
-
-        def move(session: Session, name: str, *, deadline: Deadline, retry: bool) -> Outcome:
-            if not force:
-                check_standby(session, name, deadline)
-            return session.transfer(
-                name, to, holder=holder, term=term, reason=reason, deadline=deadline, retry=retry
-            )
+        request = TransferRequest(
+            to,
+            holder,
+            term,
+            reason,
+            force,
+            wait_for_jobs,
+            until_up,
+            refuse_drained=True,
+            standby_wait_s=self._backend.standby_wait_s,
+        )
 
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            check_unreserved(name)
-            node = known_as(to, [member.name for member in session.members()])
-            if session.status_of([node]):
-                check_undrained(session, name, node, deadline, retry=wait)
-            operation = partial(move, session)
-            return unless_pinned(session, operation, to=node)(name, deadline=deadline, retry=wait)
+            work = Transfer(request)
+            report = partial(self.log.info, "waiting: %s")
+            patience = Patience(
+                partial(self._session, session.stop), deadline, session.stop, report, retry=wait
+            )
+            if wait_for_jobs:
+                outcome = work.attempt_after_jobs(patience, name)
+            else:
+                outcome = work.attempt(session, name, deadline=deadline, retry=wait)
+            self._warn(work.warnings)
+            if until_up and outcome.verdict in (Verdict.TRANSFERRED, Verdict.HELD):
+                self._warn([work.await_service(patience, outcome).doubt])
+            return outcome
 
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
 
@@ -445,8 +454,16 @@ class Polity:
 
         This is what one voter knows, so it may lag by a moment, or by minutes after a waiter was killed.
         """
+        deadline = Deadline(timeout_s)
         with self._session() as session:
-            return self._backend.waiters(session, check_role(role), Deadline(timeout_s))
+            name = session.name_of(check_role(role), deadline=deadline)
+            view = read_queue_view(session, name, deadline)
+        if name not in view.queues:
+            raise NoQuorum(
+                f"no voter has named the waiters of {role}",
+                hint="see `polity voters`; voters of earlier versions keep no queue",
+            )
+        return waiting(view, name)
 
     def status(self) -> Work:
         """What `polity status` shows: the `problems`, and the state of all `services` and `jobs`.
@@ -471,10 +488,11 @@ class Polity:
         a standby are stopped too. The hold `keep` stays, such as a lock for reboots around this call. Raises
         StillWorking if the drain is not complete in time.
         """
-        work = self._backend.drain(node, reason, force=force)
+        work = Drain(node, reason, force=force)
         if keep is not None:
             work.kept = keep.role, keep.term
         work.run(self._patience(timeout_s))
+        self._warn(work.doubts)
         return work.moved
 
     def undrain(
@@ -493,12 +511,18 @@ class Polity:
         waiting for it, and pauses a role that no node has held yet.
         Raises RoleUnfilled for such a role otherwise, and StillWorking if the work has not ended in time.
         """
-        self._backend.pause(role, reason, force=force).run(self._patience(timeout_s))
+        work = Pause(role, 1, reason, force=force)
+        work.run(self._patience(timeout_s))
+        self._warn(work.warnings)
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
         """End the pause of `role`. Returns whether it was paused. Raises Pinned if it was pinned since."""
         with self._session() as session:
-            return self._backend.resume(session, role, reason, Deadline(timeout_s))
+            return resume(session, role, reason, Deadline(timeout_s))[1]
+
+    def _warn(self, warnings: Iterable[str]) -> None:
+        for text in filter(None, warnings):
+            self.log.warning("%s", text)
 
     def _patience(self, timeout_s: float) -> Patience:
         return Patience(

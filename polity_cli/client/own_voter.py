@@ -35,6 +35,14 @@ def confirmed(session: Session, name: str) -> Tenure:
     return session.ledger.register(name).confirmed if session.ledger else VACANT
 
 
+def latest(session: Session, name: str) -> Tenure:
+    """Return the newest tenure that the voter has seen, whether it was chosen or only proposed."""
+    if session.ledger is None:
+        return VACANT
+    register = session.ledger.register(name)
+    return register.confirmed if register.confirmed.term > register.tenure.term else register.tenure
+
+
 def tenures(session: Session) -> dict[str, Tenure]:
     """Return the latest tenure of every role."""
     ledger = session.ledger

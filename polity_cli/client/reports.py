@@ -6,14 +6,13 @@ from math import inf
 from statistics import median_low
 from time import monotonic, time
 
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.disks import HUNG_S
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.report import CLEAR, REPORT, NodeReport, Phase, WorkReport
+from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 
 NOW_S = 0.1
 """The `fresh_s` for what is true now. It leaves room for the way of the question."""
@@ -61,38 +60,6 @@ def read_reports(
 
 def alive_nodes(session: Session) -> list[str]:
     return [node.name for node in session.members() if node.status == MemberStatus.ALIVE]
-
-
-def why_unfit(report: NodeReport, work: WorkReport) -> str:
-    """What speaks against a start of this work on the node of `report`, or ""."""
-    fault = report.fault if work.phase != Phase.ENDED else ""
-    return work.why or fault or (work.failure and f"its last start has failed: {work.failure}")
-
-
-def why_not_take_over(report: NodeReport, roles: Collection[str]) -> str:
-    """Return what speaks against a take-over on the node of `report`, or "". `roles` name one service.
-
-    A run of an earlier version is in no report, but it needs the same disk.
-    """
-    causes = [why_unfit(report, work) for work in report.work if work.role in roles]
-    return max(causes, default="") or report.fault or why_no_seat(report, roles)
-
-
-def why_no_seat(report: NodeReport, roles: Collection[str]) -> str:
-    """Return why the node's runs would not take the last of these seats of one service, or ""."""
-    needed = max(split_seat(role)[1] for role in roles)
-    runs = [work for work in report.work if work.role in roles and work.is_running]
-    most = max((max(work.seats, split_seat(work.role)[1]) for work in runs), default=needed)
-    return f"it does not stand by for seat {needed}" if most < needed else ""
-
-
-def services_in_use(session: Session, node: str, held: Collection[str]) -> dict[str, str]:
-    """Map each service to a job of `--with` that needs it, among the roles that `node` holds.
-
-    Moving such a service would cut the job off. Raises SerfError.
-    """
-    report = read_reports(session, [node], roles=held).get(node, NodeReport())
-    return {work.with_service: work.role for work in report.work if work.with_service}
 
 
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:

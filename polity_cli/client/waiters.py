@@ -166,9 +166,3 @@ def _voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
     if ledger is None or session.electorate(deadline=deadline).node_of(ledger.me().voter) != session.node:
         return None
     return ledger
-
-
-def waiting_nodes(places: Iterable[Place], members: Collection[Node]) -> list[str]:
-    """Return the nodes of these places that Serf shows alive, in serving order, each node once."""
-    alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
-    return list(dict.fromkeys(place.node for place in places if place.node in alive))

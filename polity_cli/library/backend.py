@@ -9,16 +9,12 @@ from typing import NamedTuple
 from polity_cli.client import uses
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.config import environment, settings
 from polity_cli.consensus.operation import Outcome
-from polity_cli.errors import NoQuorum
 from polity_cli.library.hold import Hold
 from polity_cli.library.voting import start_voting
-from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.transfer import check_target
+from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S
 from polity_cli.run.job import Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
@@ -39,6 +35,8 @@ class GivenSettings(NamedTuple):
 
 class Backend:
     """The operations on roles need only `client`. All else is a method."""
+
+    standby_wait_s = STANDBY_WAIT_S
 
     def __init__(self, client: Client, *, is_callers_serf: bool = False) -> None:
         self.client = client
@@ -76,29 +74,6 @@ class Backend:
     def forget(self, session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
         forget = partial(uses.forget, session, reason=reason)
         return unless_pinned(session, forget)(role, deadline=deadline, retry=retry)
-
-    def check_target(
-        self, session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
-    ) -> str:
-        return check_target(session, role, to, holder, term, deadline)
-
-    def drain(self, node: str | None, reason: str, *, force: bool) -> Drain:
-        return Drain(node, reason, force=force)
-
-    def pause(self, role: str, reason: str, *, force: bool) -> Pause:
-        return Pause(role, 1, reason, force=force)
-
-    def resume(self, session: Session, role: str, reason: str, deadline: Deadline) -> bool:
-        return resume(session, role, reason, deadline)[1]
-
-    def waiters(self, session: Session, role: str, deadline: Deadline) -> list[str]:
-        queue = queue_of(session, session.name_of(role, deadline=deadline), deadline=deadline)
-        if queue is None:
-            raise NoQuorum(
-                f"no voter has named the waiters of {role}",
-                hint="see `polity voters`; voters of earlier versions keep no queue",
-            )
-        return waiting_nodes(queue.places, session.members())
 
     def status(self) -> Work:
         view = Status(self.client.settings, is_once=True, client=self.client).read()

@@ -1,4 +1,4 @@
-"""The first job of a drain: it marks the node as drained, unless there is an objection (`objections.py`).
+"""The first job of a drain: it marks the node as drained, unless there is an objection (`node_checks.py`).
 
 Two drains may each find no objection, and then both take their marks. So a drain looks for objections again
 once it has its mark, and *steps back* if it finds one: it removes the mark, and tries again later.
@@ -11,23 +11,22 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.maintenance.objections import Objections
+from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.maintenance.patience import Obstacle, decided, soon
-from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.rollback import remove_mark
 
 
 class DrainAdmission:
     """Takes the mark of `node`. Without a `reason` of its own, it keeps that of an earlier drain."""
 
-    def __init__(self, node: str, reason: str, objections: Objections, *, force: bool) -> None:
+    def __init__(self, node: str, reason: str, checks: NodeChecks, *, force: bool) -> None:
         self.reason = reason
         self.own_term = 0
         """The term of the mark, unless somebody has drained the node again."""
         self.is_withdrawn = False
         self._node = node
         self._mark = mark_of(node)
-        self._objections = objections
+        self._checks = checks
         self._force = force
         self._won_term = 0
         """The term in which this drain has marked a node that had no mark."""
@@ -43,9 +42,9 @@ class DrainAdmission:
         """Take the mark in a term of this drain, so that no other drain of the node takes the mark back."""
         tenures = session.holders(deadline=soon())
         earlier = drained_in(tenures).get(self._node)
-        check_no_pin_on(session, self._node, tenures, soon())
+        check_no_pin_on(session, self._node, tenures)
         if earlier is None:
-            if not self._force and (obstacle := self._objections.to_marking(session, tenures)):
+            if not self._force and (obstacle := self._checks.to_marking(session, tenures)):
                 return obstacle
         elif earlier.term == self._won_term:
             return self._step_back_if_needed(session, tenures)
@@ -85,7 +84,7 @@ class DrainAdmission:
         A step back whose outcome is unknown must be completed, or it could remove the mark later.
         """
         if not self._force and self._refusal is None:
-            self._refusal = self._objections.to_marking(session, tenures)
+            self._refusal = self._checks.to_marking(session, tenures)
         if self._refusal is not None:
             remove_mark(session, self._node, "another node was drained at the same time", self._won_term)
         return self._refusal

@@ -5,23 +5,26 @@ with a hook, a lease that lasts for that moment must do.
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from itertools import pairwise
 from math import inf
 from time import monotonic
 
-from polity_cli.client.reports import read_reports
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.maintenance.patience import Obstacle, blocked, soon
+from polity_cli.maintenance.move import move_service
+from polity_cli.maintenance.patience import Obstacle, Patience, blocked, soon
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import LONGEST_START_S, STEADY_S, Phase, WorkReport
+from polity_cli.view.objections import objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.progress import ProgressState, ServiceProgress, progress, progress_of_report
+from polity_cli.view.reader import Depth, read_view
+from polity_cli.view.view import View
+from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
 
 REJOIN_S = 45.0
 """A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
@@ -46,7 +49,7 @@ class Arrival:
         """Node and cause of each start that has not lasted, newest first."""
         self.after_term = term
         self._candidates = set(candidates)
-        self._reporting = set(reporting)
+        self.reporting = set(reporting)
         self._hangs = False
         self._leased_since_s = inf
         self._up_by: Deadline | None = None
@@ -76,26 +79,26 @@ class Arrival:
     def doubt(self) -> str:
         """A warning if only a lease speaks for the service, and else ""."""
         node = self.tenure.holder
-        if node in self._reporting or self.tenure.is_paused:
+        if node in self.reporting or self.tenure.is_paused:
             return ""
         return f"{node} has started {self.seat}, but sends no report, so nobody has seen the service up"
 
     def look(self, session: Session) -> Obstacle | None:
         """Return an obstacle unless the service has stayed up, or is paused. Raises PolityError."""
-        tenure = session.tenure_of(self.seat, deadline=soon())
+        view = read_view(session, [self.seat], depth=Depth.PROGRESS)
+        tenure = view.tenure(self.seat)
         if tenure.term != self.tenure.term:
             self._enter(session, tenure)
-        up_s = inf if tenure.is_paused else self._up_s(session, tenure)
-        self.is_up = up_s is not None
-        self.is_steady = up_s is not None and up_s >= STEADY_S
+        found = self._progress(session, view)
+        self.is_up = tenure.is_paused or found.is_up
+        self.is_steady = tenure.is_paused or found.state is ProgressState.STABLE
         if self.is_steady:
             return None
         if self.is_up:
             return Obstacle(f"checking that {self.seat} stays up on {tenure.holder}", _WAIT_FOR_START)
-        lock = session.tenure_of(lock_of(self.seat), deadline=soon())
-        if lock.holder is not None and lock.holder != tenure.holder:
+        if previous := view.left_on(self.seat):
             self._up_by = None
-            return blocked(self.seat, lock.holder)
+            return blocked(self.seat, previous)
         where = f" on {tenure.holder}" if tenure.holder else ""
         return Obstacle(f"{self.seat} is not up yet{where}", _WAIT_FOR_START)
 
@@ -108,39 +111,42 @@ class Arrival:
         self._up_by = None
         self._start_by = Deadline(2 * FIRST_LEASE_S)
 
-    def _up_s(self, session: Session, tenure: Tenure) -> float | None:
-        """Return for how long the service has been up, or None if it is not."""
+    def _progress(self, session: Session, view: View) -> ServiceProgress:
+        """Return the state of the service on a new holder that has a lease, and otherwise UNKNOWN."""
+        tenure = self.tenure
         node = tenure.holder
-        if node is None or tenure.term <= self.after_term:
-            return None
+        unknown = ServiceProgress(ProgressState.UNKNOWN)
+        if node is None or tenure.is_paused or tenure.term <= self.after_term:
+            return unknown
         leases = session.leases(self.seat, deadline=soon())
         if any(lease.left_s or lease.older_s for lease in leases):
             # The start is under way, or waits for the earlier holder.
             self._start_by = Deadline(2 * FIRST_LEASE_S)
-        running = [work for work in self._work_on(session, node) if work.is_running]
-        if running:
-            self._reporting.add(node)
+        self.reporting.update(reporting_nodes(view, self.seat))
         if not any(lease.term == tenure.term and lease.left_s for lease in leases):
-            return None
-        self._note_if_hanging(node, running)
-        if node not in self._reporting:
-            return self._leased_s(session, node)
-        of_tenure = [work for work in running if work.seat == self.seat and work.term == tenure.term]
-        return max((work.phase_s for work in of_tenure if work.phase == Phase.UP), default=None)
+            return unknown
+        found = progress(view, self.seat)
+        if found.node != node or node not in view.alive:
+            return unknown
+        if node not in self.reporting:
+            return self._progress_by_lease(node)
+        self._note_if_hanging(node, found)
+        return found
 
-    def _note_if_hanging(self, node: str, running: Collection[WorkReport]) -> None:
+    def _note_if_hanging(self, node: str, found: ServiceProgress) -> None:
         if self._up_by is None:
             self._up_by = Deadline(LONGEST_START_S)
-        is_starting = any(work.phase == Phase.STARTING for work in running)
-        if is_starting and not self._up_by.left_s() and not self._hangs:
+        is_reported_down = found.work is not None and not found.is_up
+        if is_reported_down and not self._up_by.left_s() and not self._hangs:
             self._hangs = True
             self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
 
-    def _leased_s(self, session: Session, node: str) -> float | None:
-        """Return for how long a node without a report has had its lease, or None if it is not alive."""
+    def _progress_by_lease(self, node: str) -> ServiceProgress:
+        """Treat the service on a node without reports as up since the node has had its lease."""
         self._leased_since_s = min(self._leased_since_s, monotonic())
-        leased_s = monotonic() - self._leased_since_s
-        return leased_s if session.status_of([node]).get(node) == MemberStatus.ALIVE else None
+        return progress_of_report(
+            node, WorkReport(phase=Phase.UP, phase_s=monotonic() - self._leased_since_s)
+        )
 
     def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Return `ends` by the role's log. A person's recall, or another drain, counts against no node."""
@@ -150,13 +156,13 @@ class Arrival:
             for end, run in pairwise(log)
             if run.holder and run.term > self.after_term and not ending_of(end.reason).is_withdrawn
         ]
-        # The log cuts a cause short.
-        whole = {node: work.failure for node in dict(ends) for work in self._work_on(session, node)}
-        return [(node, whole.get(node) or reason) for node, reason in ends]
+        causes = {node: self._reported_failure(session, node) for node in dict(ends)}
+        return [(node, causes[node] or reason) for node, reason in ends]
 
-    def _work_on(self, session: Session, node: str) -> list[WorkReport]:
-        reports = read_reports(session, [node], roles={self.seat, split_seat(self.seat)[0]}, fresh_s=None)
-        return [work for report in reports.values() for work in report.work]
+    def _reported_failure(self, session: Session, node: str) -> str:
+        """Return the full cause of a node's failed start, which the log truncates."""
+        view = read_view(session, [self.seat], depth=Depth.PROGRESS, target=node, registers={})
+        return max((work.failure for work in view.work(self.seat).get(node, ())), default="")
 
 
 class Return:
@@ -167,7 +173,7 @@ class Return:
         self._seat = failed.seat
         self._failed_on = {failed_node for failed_node, _ in failed.ends}
         self._stand_by_deadline = Deadline(REJOIN_S)
-        self._arrival = Arrival(failed.seat, failed.tenure.term - 1, [node])
+        self._arrival = Arrival(failed.seat, failed.tenure.term - 1, [node], failed.reporting)
 
     @property
     def outcome(self) -> str:
@@ -193,9 +199,7 @@ class Return:
         tenure = arrival.tenure
         if tenure.holder != self._node and not self._stand_by_deadline.left_s():
             return None
-        if tenure.holder == self._node and not tenure.is_leased and arrival.failure:
-            # No standby takes a role over that a transfer has left on a node without a run.
-            session.recall(self._seat, term=tenure.term, reason="no run has taken it up", deadline=soon())
+        if tenure.holder == self._node and arrival.failure:
             return None
         if tenure.holder in self._failed_on and not arrival.is_up:
             self._fetch(session, tenure)  # a node that has failed may take minutes to fail again
@@ -203,7 +207,42 @@ class Return:
 
     def _fetch(self, session: Session, tenure: Tenure) -> None:
         """Transfer the service to its former node, if a run stands by there."""
-        queue = queue_of(session, split_seat(self._seat)[0], deadline=soon())
-        if queue and self._node in waiting_nodes(queue.places, session.members()):
-            reason = "moved back, because no other node brought the service up"
-            session.transfer(self._seat, self._node, term=tenure.term, reason=reason, deadline=soon())
+        view = read_view(session, [self._seat], target=self._node)
+        if self._node not in view.places(self._seat):
+            return
+        if ruling(Operation.TRANSFER, objections(view, self._seat, self._node)).refusals:
+            return
+        reason = "moved back, because no other node brought the service up"
+        with suppress(BadInput):  # The node has just failed.
+            move_service(session, self._seat, to=self._node, term=tenure.term, reason=reason, deadline=soon())
+
+
+def reporting_nodes(view: View, seat: str) -> list[str]:
+    """Return the nodes that report a run of the service. Later silence from them is not taken for success."""
+    return [node for node, runs in view.work(seat).items() if any(work.is_running for work in runs)]
+
+
+def wait_until_up(patience: Patience, arrival: Arrival, node: str, previous: str | None) -> None:
+    """Return once the service is stable on `node`.
+
+    If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
+    """
+
+    def look(session: Session) -> Obstacle | None:
+        obstacle = arrival.look(session)
+        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
+            return None
+        hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
+        return obstacle._replace(hint=hint)
+
+    patience.until(look)
+    if arrival.is_steady and arrival.tenure.holder == node:
+        return
+    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
+    back = Return(arrival, previous or node)
+    with suppress(StillWorking):
+        patience.until(back.look)
+    raise StillWorking(
+        f"{arrival.seat} has not come up on {node}: {why}. {back.outcome}",
+        hint="`polity status` shows what to correct",
+    )

@@ -19,9 +19,14 @@ from polity_cli.hints import Hint
 from polity_cli.maintenance.admission import DrainAdmission
 from polity_cli.maintenance.evacuation import DrainRequest, Evacuation, check_none_elected
 from polity_cli.maintenance.moved_services import MovedServices
-from polity_cli.maintenance.objections import MUST_STAY_UP, NOT_DRAINED, Objections, check_dispensable
+from polity_cli.maintenance.node_checks import (
+    MUST_STAY_UP,
+    NOT_DRAINED,
+    NodeChecks,
+    check_dispensable,
+    check_no_pin_on,
+)
 from polity_cli.maintenance.patience import Patience, soon
-from polity_cli.maintenance.pin_checks import check_no_pin_on
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import Lapses
@@ -41,7 +46,7 @@ class Drain:
         self.moved: list[str] = []
         """The roles that the drain has taken from the node."""
         self.doubts: list[str] = []
-        """What the drain could not see."""
+        """Warnings: the objections that did not stop a move, and what the drain could not observe."""
         self._reason = reason
         self._force = force
         self._lapses = Lapses()
@@ -49,13 +54,13 @@ class Drain:
     def run(self, patience: Patience) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
         patience.until(self._find_node)
-        objections = self._new_objections()
-        admission = DrainAdmission(self.node, self._reason, objections, force=self._force)
+        checks = NodeChecks(self.node, self._lapses)
+        admission = DrainAdmission(self.node, self._reason, checks, force=self._force)
         try:
             if not self._force:
                 patience.until(self._check_movable)
             patience.until(admission.take_mark)
-            self._evacuate(patience, admission, objections)
+            self._evacuate(patience, admission, checks)
         except Pinned as refusal:
             patience.until(admission.withdraw)
             state = NOT_DRAINED if admission.is_withdrawn else MUST_STAY_UP
@@ -64,19 +69,19 @@ class Drain:
     def _check_movable(self, session: Session) -> None:
         """Refuse before the first change if the node holds a role that would stay."""
         tenures = session.holders(deadline=soon())
-        check_no_pin_on(session, self.node, tenures, soon())
+        check_no_pin_on(session, self.node, tenures)
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
 
-    def _evacuate(self, patience: Patience, admission: DrainAdmission, objections: Objections) -> None:
-        services = self._new_services()
+    def _evacuate(self, patience: Patience, admission: DrainAdmission, checks: NodeChecks) -> None:
+        services = MovedServices(self.node)
         if admission.is_repeated and not self._force:
             patience.until(services.adopt_earlier_moves)
         orders = DrainRequest(self.node, admission.reason, self._force, self.kept)
-        evacuation = self._new_evacuation(orders, objections, services)
+        evacuation = Evacuation(orders, checks, services, self._lapses)
         patience.until(evacuation.step)
         self.moved = evacuation.moved
-        self.doubts = services.doubts
+        self.doubts = [*evacuation.warnings, *services.doubts]
 
         if services.failure is not None:
             roll_back(patience, self.node, admission.own_term, services.failure)
@@ -98,19 +103,6 @@ class Drain:
                     for_library=". force=True moves the work all the same",
                 ),
             )
-
-    # The fake for users' tests replaces these parts (`testing/maintenance.py`).
-
-    def _new_objections(self) -> Objections:
-        return Objections(self.node, self._lapses)
-
-    def _new_services(self) -> MovedServices:
-        return MovedServices(self.node)
-
-    def _new_evacuation(
-        self, orders: DrainRequest, objections: Objections, services: MovedServices
-    ) -> Evacuation:
-        return Evacuation(orders, objections, services, self._lapses)
 
 
 def undrain(session: Session, node: str | None, reason: str, deadline: Deadline) -> tuple[str, bool]:

@@ -5,10 +5,9 @@ The next role moves when the last one's command has ended (`departures.py`), and
 just failed.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from polity_cli.client.reports import services_in_use
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, roles_in
@@ -18,18 +17,23 @@ from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.arrival import Arrival
+from polity_cli.maintenance.arrival import Arrival, reporting_nodes
+from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import Departure, LeavingCommands
 from polity_cli.maintenance.moved_services import MovedServices
-from polity_cli.maintenance.objections import NOT_DRAINED, Objections
+from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
-from polity_cli.maintenance.pin_checks import check_no_pin_on
-from polity_cli.maintenance.standbys import Standbys
+from polity_cli.maintenance.refusals import warning
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.view.objections import Concern, Objection, objections
+from polity_cli.view.policy import Operation, Ruling, ruling
+from polity_cli.view.reader import read_view
+from polity_cli.view.view import View
 
 _MOVE_ELECTED = Hint(
     "give each role to another node with `polity transfer`, or empty them with --force",
@@ -50,16 +54,17 @@ class Evacuation:
     """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
 
     def __init__(
-        self, orders: DrainRequest, objections: Objections, services: MovedServices, lapses: Lapses
+        self, orders: DrainRequest, checks: NodeChecks, services: MovedServices, lapses: Lapses
     ) -> None:
         self.moved: list[str] = []
+        self.warnings: list[str] = []
         self._orders = orders
         self._node = orders.node
-        self._objections = objections
+        self._checks = checks
         self._services = services
         self._lapses = lapses
         self._departures = LeavingCommands(orders.node, services)
-        self._standbys: dict[str, Standbys] = {}
+        self._confirmations: dict[str, StandbyConfirmation] = {}
 
     def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
         """Look at the node, and move one role. Returns None if the node is empty, or a service has failed.
@@ -84,13 +89,13 @@ class Evacuation:
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
-        return self._objections.to_switching_off(session, tenures)
+        return self._checks.to_switching_off(session, tenures)
 
     def _note_held(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
         if self._node not in drained_in(tenures):
             raise StillWorking(f"{self._node} was undrained meanwhile", hint="`polity status` shows its work")
-        check_no_pin_on(session, self._node, tenures, soon())
+        check_no_pin_on(session, self._node, tenures)
         held = {
             role: tenure
             for role, tenure in roles_in(tenures).items()
@@ -99,7 +104,7 @@ class Evacuation:
         self._departures.note_held(held)
         self._services.note_held(held)
         if not self._orders.force:
-            self._services.adopt_failures(session, tenures, self._orders.kept)
+            self._services.adopt_departures(session, tenures, self._orders.kept)
         return held
 
     def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -123,20 +128,16 @@ class Evacuation:
     ) -> Obstacle | None:
         """Move the first role that may move. If there is none, return what they all wait for."""
         uses = uses_in(tenures)
-        jobs_by_service = self._services_in_use(session, held, uses)
         waits = []
         elected = []
         for role, tenure in held.items():
-            base, _ = split_seat(role)
             kind = _kind_of(role, uses)
             if not (self._orders.force or _is_of_run(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
                     waits.append(f"{role} still runs")
                 else:
                     elected.append(role)
-            elif base in jobs_by_service:
-                waits.append(f"{role} is needed by the job {jobs_by_service[base]}")
-            elif why := self._move(session, role, tenure, kind, drained_in(tenures)):
+            elif why := self._move(session, role, kind, tenures):
                 waits.append(f"{role} {why}")
             else:
                 return Obstacle(f"{role} is leaving {self._node}")
@@ -151,12 +152,6 @@ class Evacuation:
             ),
         )
 
-    def _services_in_use(
-        self, session: Session, held: Collection[str], uses: Mapping[str, RoleUse]
-    ) -> dict[str, str]:
-        has_job = any(role in uses and uses[role].kind is Kind.JOB for role in held)
-        return services_in_use(session, self._node, held) if has_job and not self._orders.force else {}
-
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
         """Raise StillWorking for roles that no run holds, but only once the moved services are safe."""
         obstacle = self._services.await_arrivals(session, is_last=True)
@@ -166,27 +161,53 @@ class Evacuation:
             f"{self._node} is drained, but holds {', '.join(elected)} without a run", hint=_MOVE_ELECTED
         )
 
-    def _move(
-        self, session: Session, role: str, tenure: Tenure, kind: Kind | None, drained: Collection[str]
-    ) -> str:
+    def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
         """Take one role from the node. Returns why not, as the end of a sentence about the role; or ""."""
+        tenure = tenures[role]
         if self._lapses.has_lapsed(session, role, tenure, soon()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
         reason = reasons.drained(self._orders.reason)
         if self._orders.force:
+            if kind is Kind.SERVICE:
+                self._warn(self._ruling(read_view(session, [role], registers=tenures), role))
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
             return f"still runs for the slot {tenure.slot}"
         if kind is Kind.JOB:
             return "still runs"
-        standbys = self._standbys.setdefault(role, Standbys(role))
-        if not standbys.is_one_ready(session, drained):
-            return standbys.obstacle
-        del self._standbys[role]
+        view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
+        result = self._ruling(view, role)
+        for objection in result.waits:
+            if objection.concern is Concern.JOB_RUNNING:
+                return f"is needed by the job {objection.detail}"
+            return f"stays, because {objection.text}"
+        confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
+        if not confirmation.is_one_ready(session, view):
+            return confirmation.obstacle
+        del self._confirmations[role]
+        self._warn(result)
         if kind is Kind.SERVICE:
-            self._services.arrivals[role] = Arrival(role, tenure.term, standbys.nodes, standbys.reporting)
+            arrival = Arrival(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
+            self._services.arrivals[role] = arrival
         left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
+
+    def _ruling(self, view: View, role: str) -> Ruling:
+        found = [objection for objection in objections(view, role) if self._applies(objection)]
+        return ruling(Operation.DRAIN, found, force=self._orders.force)
+
+    def _applies(self, objection: Objection) -> bool:
+        if objection.concern is Concern.ONLY_COPY:
+            return objection.node == self._node
+        if objection.concern is Concern.JOB_RUNNING and self._orders.kept:
+            own_job, _ = self._orders.kept
+            return objection.detail != own_job  # A drain that a job has started cannot wait for that job.
+        return True
+
+    def _warn(self, result: Ruling) -> None:
+        for text in map(warning, result.warnings):
+            if text not in self.warnings:
+                self.warnings.append(text)
 
     def _recall(
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None

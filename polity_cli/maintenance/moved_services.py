@@ -1,7 +1,7 @@
 """Follows the services that have left a drained node, until each has stayed up elsewhere (`arrival.py`).
 
 A drain answers for the services that it has moved, for those of an earlier drain that it repeats, and for
-those that fail on the node meanwhile.
+those that leave the node in another way meanwhile.
 """
 
 from collections.abc import Mapping, Sequence
@@ -9,19 +9,18 @@ from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from polity_cli.client.explain import shell_word
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import TENURES, Session
-from polity_cli.client.waiters import queue_of, waiting_nodes
-from polity_cli.consensus.drain_marks import drained_in, mark_of
+from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
-from polity_cli.maintenance.arrival import Arrival
-from polity_cli.maintenance.objections import MUST_STAY_UP
+from polity_cli.maintenance.arrival import Arrival, reporting_nodes
+from polity_cli.maintenance.node_checks import MUST_STAY_UP
 from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.view.reader import Depth, read_queue_view, read_view
 
 _SETTLED_S = 300
 """A start that fails its health checks ends sooner, so a longer term was no failed start."""
@@ -51,12 +50,17 @@ class MovedServices:
         """The term of each service that the node held at the previous poll."""
         self._returned: dict[str, Arrival] = {}
         """The services that had left the node, and whose role it holds again."""
+        self._without_standby: list[str] = []
         self._settled: set[str] = set()
         """The services of an earlier drain that may have said yes."""
 
     @property
     def doubts(self) -> list[str]:
-        return [arrival.doubt for arrival in self.arrivals.values() if arrival.doubt]
+        down = [
+            f"{seat} had already stopped on {self._node}, and has no standby"
+            for seat in self._without_standby
+        ]
+        return [*down, *(arrival.doubt for arrival in self.arrivals.values() if arrival.doubt)]
 
     def fail(self, seat: str, text: str) -> None:
         self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
@@ -119,17 +123,20 @@ class MovedServices:
             return [entry for entry in log if entry.term >= end.term]
         return []
 
-    def adopt_failures(
+    def adopt_departures(
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
     ) -> None:
-        """Follow the services that have failed on the node, because its mark keeps them from returning."""
+        """Follow the services that left the node without a planned move, for example in a crash or reboot.
+
+        The drain mark keeps them from returning, so the drain is complete only when they are up elsewhere.
+        """
         for seat, term in self._serving.items():
             tenure = tenures.get(seat, VACANT)
             if tenure.term <= term or tenure.holder == self._node or seat in self.arrivals:
                 continue
             log = session.tenures(seat, current=tenure, deadline=soon())
             since_end = [entry for entry in log if entry.term > term]
-            if since_end and _has_failed(since_end[-1]):
+            if since_end and self._should_be_up(session, seat, since_end):
                 self._adopt(session, seat, since_end, tenures)
                 self._settled.discard(seat)
         self._serving = {
@@ -138,15 +145,28 @@ class MovedServices:
             if tenure.holder == self._node and (seat, tenure.term) != kept
         }
 
+    def _should_be_up(self, session: Session, seat: str, since_end: Sequence[HistoryEntry]) -> bool:
+        """Return whether a service that has left the node should now start elsewhere."""
+        end = since_end[-1]
+        if _has_failed(end):
+            return True
+        if ending_of(end.reason).cause is Cause.ENDED:
+            return False  # Its command has finished successfully.
+        queued = read_queue_view(session, seat, Deadline(ANSWER_S)).places(seat)
+        if {*queued, *(entry.holder for entry in since_end)} - {None, self._node}:
+            return True
+        self._without_standby.append(seat)
+        return False
+
     def _adopt(
         self, session: Session, seat: str, log: Sequence[HistoryEntry], tenures: Mapping[str, Tenure]
     ) -> None:
         """Follow a service that this drain has not moved. `log` has the terms since it has left the node."""
-        role, _ = split_seat(seat)
-        queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
-        candidates = set(waiting_nodes(queue.places if queue else (), session.members()))
-        candidates |= {entry.holder for entry in log if entry.holder}
-        self.arrivals[seat] = Arrival(seat, log[-1].term, candidates - drained_in(tenures).keys())
+        view = read_view(session, [seat], depth=Depth.STANDBYS, registers=tenures)
+        # A standby whose last start failed is still in the queue, and will get another try.
+        candidates = {*view.places(seat), *(entry.holder for entry in log if entry.holder)}
+        candidates -= view.drained.keys()
+        self.arrivals[seat] = Arrival(seat, log[-1].term, candidates, reporting_nodes(view, seat))
         was_paused = any(entry.holder == PAUSED for entry in log)
         if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
             self._settled.add(seat)

@@ -11,7 +11,6 @@ from polity_cli.client.explain import never_held
 from polity_cli.client.role_names import answered
 from polity_cli.client.seats import check_seats, read_seats, seat_name
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, waiting_nodes
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
 from polity_cli.consensus.uses import Kind
@@ -19,14 +18,20 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
-from polity_cli.maintenance.pin_cases import AT_WORK, supervisors_of, unpin_words
+from polity_cli.maintenance.pin_cases import unpin_words
+from polity_cli.maintenance.refusals import refusal, warning
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import Lapses
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.report import Phase, WorkReport
+from polity_cli.view.objections import objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.progress import progress
+from polity_cli.view.reader import Depth, read_queue_view, read_view
+from polity_cli.view.standbys import waiting
+from polity_cli.wire.report import Phase
 
 
 class Pause:
@@ -37,6 +42,7 @@ class Pause:
         check_unreserved(role)
         self.role = role
         self.paused: dict[str, Tenure] = {}
+        self.warnings: list[str] = []
         self._seats = seats
         self._reason = reason
         self._force = force
@@ -73,16 +79,21 @@ class Pause:
                 for_library="; force=True pauses a role before its first run",
             )
             raise error
-        for seat in (self.role, *_further_seats(session, self.role, 1, soon())):
-            pins.check_unpinned(session, seat, soon())
+        seats = [self.role, *_further_seats(session, self.role, 1, soon())]
+        view = read_view(session, seats)
+        self.warnings = []
+        for seat in seats:
+            result = ruling(Operation.PAUSE, objections(view, seat), force=self._force)
+            if result.refusals:
+                raise refusal(session, view, seat, result.refusals[0])
+            self.warnings += map(warning, result.warnings)
 
     def _is_service(self, session: Session) -> bool:
         """Return whether the role is a service, or else has waiters: earlier versions recorded no use."""
         use = uses.read(session, self.role, soon())
         if use is not None and use.kind is not Kind.LOCK:
             return use.kind is Kind.SERVICE
-        queue = queue_of(session, self.role, deadline=Deadline(ANSWER_S))
-        return queue is not None and bool(waiting_nodes(queue.places, session.members()))
+        return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
 
     def _take_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
@@ -129,16 +140,27 @@ class Pause:
         return None
 
     def _await_commands(self, session: Session) -> Obstacle | None:
-        if _has_given_way_to_pin(session, self.role, soon()):  # that pin has waited for the work
+        if self._is_stopped_under_pin(session):
             return None
         for seat, tenure in self.paused.items():
             if obstacle := self._work_left(session, seat, tenure):
                 return obstacle
         if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
-            if _has_given_way_to_pin(session, self.role, soon()):
+            if self._is_stopped_under_pin(session):
                 return None
             raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
         return None
+
+    def _is_stopped_under_pin(self, session: Session) -> bool:
+        """Return whether a disk pin has replaced this pause. Such a pin waits for the service to stop.
+
+        Raises Pinned if someone has since started the service by hand.
+        """
+        if not _has_given_way_to_pin(session, self.role, soon()):
+            return False
+        if progress(read_view(session, [self.role], depth=Depth.PROGRESS), self.role).is_up:
+            pins.check_unpinned(session, self.role, soon())
+        return True
 
     def _work_left(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
         """Look for a pin first, because a pinned node renews its lease for ever. Raises Pinned."""
@@ -153,8 +175,9 @@ class Pause:
 def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
     """Return an obstacle if the holder may have heard of the pause first, and so ends the pin. Else raise."""
     node = str(lock.holder)
-    work = supervisors_of(session, seat, [node]).get(node, WorkReport())
-    may_stop = not work.is_pinned and work.phase in (*AT_WORK, Phase.STOPPING, Phase.BLOCKED)
+    runs = read_view(session, [seat], depth=Depth.PROGRESS).work(seat).get(node, ())
+    active = Phase.STARTING, Phase.UP, Phase.STOPPING, Phase.BLOCKED
+    may_stop = any(work.phase in active and not work.is_pinned for work in runs)
     pin = None if may_stop else pins.pin_of(session, seat, soon())
     if pin is not None:
         raise pins.refusal(seat, pin)

@@ -1,17 +1,19 @@
 """Refuses to move or stop a pinned role. This only explains: the work lock keeps the work in place."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 
+from polity_cli.client import own_voter
 from polity_cli.client.session import Session
-from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.operation import Outcome, Verdict
-from polity_cli.consensus.tenure import VACANT, Tenure, check_role
+from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.run import pins
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S
+
+_CHANGED = (Verdict.RECALLED, Verdict.TRANSFERRED)
 
 
 def unless_pinned(
@@ -20,7 +22,13 @@ def unless_pinned(
     """Wrap a change of a role, so that it raises Pinned. A transfer `to` the pin's node is allowed."""
 
     def checked(seat: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        lock = session.query(lock_of(check_role(seat)), deadline=deadline, retry=retry)
+        if elected := _elected_tenure(session, check_role(seat)):
+            outcome = operation(seat, deadline=deadline, retry=retry)
+            was_ledger_behind = outcome.tenure is not None and elected.claim not in outcome.tenure.after
+            if outcome.verdict in _CHANGED and was_ledger_behind and outcome.previous_holder:
+                _check_no_late_pin(session, seat, outcome.previous_holder, deadline)
+            return outcome
+        lock = session.query(lock_of(seat), deadline=deadline, retry=retry)
         if lock.tenure is None:
             return lock  # there is no quorum, and nothing was changed
         pin = pins.pin_in(session, seat, lock.tenure, deadline)
@@ -28,11 +36,22 @@ def unless_pinned(
             raise pins.refusal(seat, pin)
         outcome = operation(seat, deadline=deadline, retry=retry)
         node = lock.tenure.holder
-        if node is not None and node != to and outcome.verdict in (Verdict.RECALLED, Verdict.TRANSFERRED):
+        if node is not None and node != to and outcome.verdict in _CHANGED:
             _check_no_late_pin(session, seat, node, deadline)
         return outcome
 
     return checked
+
+
+def _elected_tenure(session: Session, seat: str) -> Tenure | None:
+    """Return the seat's tenure if this node's ledger shows a role of `polity elect`, which cannot be pinned.
+
+    That saves the quorum read of a work lock that does not exist.
+    """
+    tenure = own_voter.latest(session, seat)
+    if tenure.is_vacant or tenure.is_paused or tenure.is_leased or tenure.is_pinned:
+        return None
+    return tenure if own_voter.latest(session, lock_of(seat)).is_unused else None
 
 
 def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadline) -> None:
@@ -57,11 +76,3 @@ def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadlin
         f"{seat} was pinned at the same moment, and it is not known yet whether {node} keeps it",
         hint="`polity status` shows where it runs",
     )
-
-
-def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure], deadline: Deadline) -> None:
-    """Raise Pinned if a seat is pinned to `node`."""
-    for seat in roles_in(tenures):
-        lock = tenures.get(lock_of(seat), VACANT)
-        if lock.holder == node and (pin := pins.pin_in(session, seat, lock, deadline)):
-            raise pins.refusal(seat, pin)

@@ -1,7 +1,7 @@
 """The steps of `polity rebalance`: look (`layout.py`), plan (`balance.py`), and move one service at a time.
 
-Nothing is stored, so a command that was interrupted is simply given again. Each move is a transfer in a
-tenure that needs a lease. So if the target dies just then, another standby takes over without this command.
+Nothing is stored, so a command that was interrupted is simply given again. If the target of a move dies,
+another standby takes over without this command (`move.py`).
 """
 
 from collections import Counter
@@ -11,15 +11,22 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.errors import NoQuorum, Pinned, SerfError
+from polity_cli.errors import BadInput, NoQuorum, Pinned, SerfError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import balance
+from polity_cli.maintenance.arrival import Arrival, reporting_nodes, wait_until_up
 from polity_cli.maintenance.balance import Move
+from polity_cli.maintenance.confirmation import StandbyConfirmation, ask_to_renew
 from polity_cli.maintenance.layout import Layout
+from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.standbys import Standbys, ask_to_renew
-from polity_cli.maintenance.transfer import wait_until_up
+from polity_cli.maintenance.refusals import warning
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.view.objections import objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.reader import read_view
+from polity_cli.view.view import View
 
 _REASON = "moved by `polity rebalance`"
 _WAIT_OR_REPEAT = WAIT_LONGER + "; repeating the command is safe"
@@ -34,11 +41,12 @@ class SeatMove(NamedTuple):
     is_home: bool
 
 
-class _Transfer(NamedTuple):
+class _PendingMove(NamedTuple):
     """A move that was asked for while its seat was in `term`."""
 
     move: SeatMove
     term: int
+    view: View
 
 
 class Rebalance:
@@ -50,10 +58,10 @@ class Rebalance:
         self.notes: dict[str, str] = {}
         """See `Layout.notes`."""
         self.doubts: list[str] = []
-        """What this command could not see."""
+        """Warnings: the objections that did not stop a move, and what this command could not observe."""
         self._plan: list[Move] = []
-        self._standbys: dict[Move, Standbys] = {}
-        self._transfer: _Transfer | None = None
+        self._standbys: dict[Move, StandbyConfirmation] = {}
+        self._transfer: _PendingMove | None = None
         self._awaited_terms: dict[str, int] = {}
         """The term in which each seat was first seen to start."""
 
@@ -62,6 +70,7 @@ class Rebalance:
         layout = self._look(session)
         for move in balance.plan(layout.options, layout.staying):
             self.moves.append(_seat_move(layout, move))
+            self._warn(layout.view, self.moves[-1])
             self.load[move.source] -= 1
             self.load[move.target] += 1
 
@@ -69,17 +78,23 @@ class Rebalance:
         """Return when no move is left. Raises PolityError, also if a service fails on its new node."""
         patience.until(self._begin_next_move)
         while self._transfer is not None:
-            move, term = self._transfer
-            arrival = wait_until_up(patience, move.seat, term, move.target, move.source)
+            move, term, view = self._transfer
+            self._warn(view, move)
+            arrival = Arrival(move.seat, term, [move.target], reporting_nodes(view, move.seat))
+            wait_until_up(patience, arrival, move.target, move.source)
             if arrival.doubt:
                 self.doubts.append(arrival.doubt)
             self.moves.append(move)
             self._transfer = None
             patience.until(self._begin_next_move)
 
+    def _warn(self, view: View, move: SeatMove) -> None:
+        result = ruling(Operation.REBALANCE, objections(view, move.seat, move.target))
+        self.doubts += map(warning, result.warnings)
+
     def _look(self, session: Session) -> Layout:
         """Read the layout. No seat moves twice, so the command ends even if others keep changing things."""
-        layout = Layout(session, settled={move.seat for move in self.moves})
+        layout = Layout(read_view(session, fresh_s=ANSWER_S), settled={move.seat for move in self.moves})
         self.load = layout.load
         self.notes = layout.notes
         return layout
@@ -105,7 +120,7 @@ class Rebalance:
         """Return whether a transfer whose outcome was unknown has ended its term. Until then it still may."""
         if self._transfer is None:
             return False
-        move, term = self._transfer
+        move, term, _ = self._transfer
         if session.tenure_of(move.seat, deadline=soon()).term == term:
             return False
         self._plan = []
@@ -114,7 +129,7 @@ class Rebalance:
     def _start_under_way(self, layout: Layout) -> Obstacle | None:
         """Wait for a move of an interrupted command, or any other start, but not for a row of failures."""
         for seat in layout.starting:
-            tenure = layout.tenures[seat]
+            tenure = layout.view.tenure(seat)
             if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _TERMS_OF_A_START:
                 self._plan = []
                 return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_OR_REPEAT)
@@ -122,19 +137,17 @@ class Rebalance:
 
     def _hand_over(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
         seat = layout.seat_of(move)
-        standbys = self._standbys.setdefault(move, Standbys(seat, only=move.target))
-        if not standbys.is_one_ready(session, drained=()):
+        standbys = self._standbys.setdefault(move, StandbyConfirmation(seat, only=move.target))
+        if not standbys.is_one_ready(session, layout.view):
             return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_OR_REPEAT)
-        term = layout.tenures[seat].term
-        self._transfer = _Transfer(_seat_move(layout, move), term)
-        transfer = partial(
-            session.transfer, to=move.target, term=term, anew=True, leased=True, reason=_REASON
-        )
+        term = layout.view.tenure(seat).term
+        self._transfer = _PendingMove(_seat_move(layout, move), term, layout.view)
+        transfer = partial(move_service, session, to=move.target, term=term, reason=_REASON)
         try:
             outcome = unless_pinned(session, transfer)(seat, deadline=soon(), retry=False)
-        except Pinned:
+        except (Pinned, BadInput) as refusal:  # The service was just pinned, or the target has failed.
             self._transfer = None
-            return Obstacle(f"{seat} has just been pinned", hint=_WAIT_OR_REPEAT)
+            return Obstacle(str(refusal), hint=_WAIT_OR_REPEAT)
         decided(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
             self._transfer = None

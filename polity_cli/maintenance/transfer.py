@@ -1,130 +1,204 @@
-"""The checks before a transfer, and the wait for its service afterwards."""
+"""The steps of `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service."""
 
-from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
 
 from polity_cli.client import uses
-from polity_cli.client.drains import check_undrained
-from polity_cli.client.reports import read_reports, why_no_seat, why_not_take_over
+from polity_cli.client.drains import check_undrained, check_unreserved
+from polity_cli.client.ping import is_unreachable
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.names import known_as
+from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
-from polity_cli.hints import Hint
-from polity_cli.maintenance.arrival import Arrival, Return
-from polity_cli.maintenance.patience import Obstacle, Patience
-from polity_cli.run.transfer_target import WaiterPresence, standby_on
+from polity_cli.hints import WAIT_LONGER, Hint
+from polity_cli.maintenance.arrival import Arrival, reporting_nodes, wait_until_up
+from polity_cli.maintenance.move import move_service
+from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.refusals import refusal, warning
+from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
+from polity_cli.view.objections import Concern, Objection, objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.standbys import Eligibility, standby
+from polity_cli.view.view import View
+
+_DEFAULT_REASON = "moved on request"
 
 
-def check_service(session: Session, role: str, deadline: Deadline) -> None:
-    """Raise BadInput unless the role is a service, or a seat of one."""
-    if not _is_service(session, session.name_of(role, deadline=deadline), deadline):
-        raise BadInput(
-            f"{role} is not a service, so --until-up has nothing to wait for; nothing was transferred",
-            hint="leave out --until-up; `polity status` lists the services",
+class TransferRequest(NamedTuple):
+    """The options of a transfer. `holder` and `term` are guards."""
+
+    to: str
+    holder: str | None = None
+    term: int | None = None
+    reason: str = ""
+    force: bool | None = False
+    """Whether to accept a target that is not eligible. None accepts it except for a managed service."""
+    wait_for_jobs: bool = False
+    until_up: bool = False
+    refuse_drained: bool = False
+    """Whether to refuse a drained target even with `force`, as the library does."""
+    standby_wait_s: float = STANDBY_WAIT_S
+
+
+class Transfer:
+    """One transfer of a role. Call `attempt` or `attempt_after_jobs`, and then optionally `await_service`.
+
+    The transfer of a service expires unless the target starts it (`move.py`). That of a role from
+    `polity elect` is permanent. After a transfer, `warnings` has the objections that did not prevent it.
+    """
+
+    def __init__(self, request: TransferRequest) -> None:
+        self.warnings: list[str] = []
+        self._request = request
+        self._seat = ""
+        self._view = View()
+
+    def attempt(self, session: Session, role: str, *, deadline: Deadline, retry: bool = False) -> Outcome:
+        """Check the target and transfer the role. The verdicts are those of `Session.transfer`.
+
+        Raises:
+            BadInput: The target cannot take over, or `until_up` was requested for a role that is no service.
+            Drained: The target is drained.
+            Pinned: The service is pinned to another node.
+            StillWorking: `wait_for_jobs` was requested, and a job is running.
+        """
+        check_unreserved(role)
+        self.warnings = []
+        to = known_as(self._request.to, [member.name for member in session.members()])
+        operation = unless_pinned(session, partial(self._transfer, session, to), to=to)
+        outcome = operation(role, deadline=deadline, retry=retry)
+        if outcome.verdict not in (Verdict.TRANSFERRED, Verdict.UNKNOWN):
+            self.warnings = []
+        return outcome
+
+    def attempt_after_jobs(self, patience: Patience, role: str) -> Outcome:
+        """Repeat `attempt` until no `--with` job is running. Raises StillWorking if the time runs out."""
+        outcomes = []
+
+        def step(session: Session) -> Obstacle | None:
+            seat, _ = session.who_is_meant(role, deadline=soon())
+            try:
+                outcome = self.attempt(session, seat, deadline=soon())
+            except _JobRunning as running:
+                return Obstacle(str(running), running.hint)
+            decided(session, Purpose.TRANSFER, seat, outcome)
+            outcomes.append(outcome)
+            return None
+
+        patience.until(step)
+        return outcomes[-1]
+
+    def await_service(self, patience: Patience, outcome: Outcome) -> Arrival:
+        """Wait until the service is stable on the target of a successful transfer. Raises StillWorking."""
+        given = outcome.tenure
+        assert given is not None
+        target = str(given.holder)
+        arrival = Arrival(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
+        wait_until_up(patience, arrival, target, outcome.previous_holder)
+        return arrival
+
+    def _transfer(self, session: Session, to: str, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
+        request = self._request
+        seat = self._seat = session.name_of(role, deadline=deadline)
+        current = session.query(seat, deadline=deadline, retry=retry)
+        if current.tenure is None:
+            return current
+        # Half of the time is kept for the transfer itself.
+        should_expire = self._check(session, current.tenure, to, deadline.within(deadline.left_s() / 2))
+        if should_expire:
+            write = partial(move_service, session, reason=request.reason.strip() or _DEFAULT_REASON)
+        else:
+            write = partial(session.transfer, reason=request.reason)
+        return write(role, to=to, holder=request.holder, term=request.term, deadline=deadline, retry=retry)
+
+    def _check(self, session: Session, tenure: Tenure, to: str, deadline: Deadline) -> bool:
+        """Raise an error if the transfer must not happen now. Otherwise return whether it should expire."""
+        request, seat = self._request, self._seat
+        try:
+            is_service = _is_service(session, seat, deadline.within(deadline.left_s() / 2))
+        except NoQuorum:  # Voters of early releases cannot list the use records.
+            if request.until_up:
+                raise
+            is_service = False
+        if tenure.is_paused and not is_service:  # A work lock also identifies a service.
+            is_service = not session.tenure_of(lock_of(seat), deadline=deadline).is_unused
+        if request.until_up and not is_service:
+            raise BadInput(
+                f"{seat} is not a service, so there is no start to wait for; nothing was transferred",
+                hint=Hint("leave out --until-up", for_library="leave out until_up")
+                + "; `polity status` lists the services",
+            )
+        statuses = {member.name: member.status for member in session.members()}
+        is_alive = statuses.get(to) == MemberStatus.ALIVE
+        if (is_alive and not request.force) or (request.refuse_drained and to in statuses):
+            check_undrained(session, seat, to, deadline)
+
+        is_same_holder = request.holder is None or known_as(request.holder, statuses) == tenure.holder
+        would_move = (
+            is_same_holder and request.term in (None, tenure.term) and tenure.holder not in (None, to)
         )
+        if not (is_alive and would_move):
+            return is_service  # The transfer itself reports why nothing moves.
+        if not (is_service or tenure.is_leased):
+            return False
+        wait_s = 0.0 if request.force else request.standby_wait_s
+        view = self._view = read_target(session, seat, to, deadline, wait_s=wait_s)
+        self._apply_policy(session, view, to, deadline)
+        # A lock that is given to a node without a waiter is reserved for a program that starts there later.
+        return is_service or to in view.places(seat) or not view.lock(seat).is_unused
+
+    def _apply_policy(self, session: Session, view: View, to: str, deadline: Deadline) -> None:
+        request, seat = self._request, self._seat
+        found = objections(view, seat, to)
+        if not request.force:
+            found = _resolve_doubts(session, view, seat, to, found, deadline)
+        force = view.lock(seat).is_unused if request.force is None else request.force
+        result = ruling(Operation.TRANSFER, found, force=force, wait_for_jobs=request.wait_for_jobs)
+        if result.refusals:
+            raise refusal(session, view, seat, result.refusals[0])
+        if result.waits:
+            raise _JobRunning(f"{seat} has not been transferred: {result.waits[0].text}", hint=WAIT_LONGER)
+        holder = view.tenure(seat).holder
+        if request.wait_for_jobs and holder in view.silent:
+            raise _JobRunning(
+                f"{seat} has not been transferred: {holder} does not report whether a job is running",
+                hint=f"start `polity agent` on {holder}, or transfer the role without waiting for jobs",
+            )
+        self.warnings = [warning(objection) for objection in result.warnings]
+
+
+class _JobRunning(StillWorking):
+    """A transfer has to wait for a `--with` job."""
+
+
+def _resolve_doubts(
+    session: Session, view: View, seat: str, to: str, found: list[Objection], deadline: Deadline
+) -> list[Objection]:
+    """Return the objections, corrected by further queries where the view leaves the target in doubt."""
+    target = standby(view, seat, to)
+    others = [item for item in found if item.concern not in (Concern.TARGET_UNKNOWN, Concern.TARGET_ABSENT)]
+    if to in view.silent and is_unreachable(session, to, deadline):
+        return [
+            Objection(Concern.TARGET_UNFIT, to, f"{to} does not respond", "it may have just failed"),
+            *others,
+        ]
+    if target.is_waiting:
+        return others  # It is normal for a node that votes by a hook to send no report.
+    if target.state is Eligibility.NOT_QUEUED and may_wait_unseen(session, view, seat, to, deadline):
+        text = f"no run is known to stand by for {seat} on {to}; `polity status` shows whether it starts"
+        return [Objection(Concern.TARGET_UNKNOWN, to, text), *others]
+    return found
 
 
 def _is_service(session: Session, seat: str, deadline: Deadline) -> bool:
-    use = uses.read(session, seat, deadline) or uses.read(session, split_seat(seat)[0], deadline)
-    return use is not None and use.kind is Kind.SERVICE
-
-
-def _needs_standby(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a run holds the seat, or it is a service that is paused or on its way to a run."""
-    if tenure.is_leased:
-        return True
-    try:
-        return not tenure.is_vacant and _is_service(session, seat, deadline)
-    except NoQuorum:  # voters of early versions list no uses
-        return False
-
-
-def no_standby(role: str, to: str) -> BadInput:
-    """Return the refusal of a target on which nothing waits for the role."""
-    return BadInput(
-        f"no run stands by for {role} on {to}, so after a transfer its work would run nowhere",
-        hint=Hint(
-            "choose a standby that `polity status` shows, or transfer the role anyway with --force",
-            for_library="choose a standby that `polity status` shows, "
-            "or transfer the role anyway with force=True",
-        ),
-    )
-
-
-def check_target(
-    session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
-) -> str:
-    """Raise BadInput if the transfer would stop a run's work for good. Return a warning if it might."""
-    deadline = deadline.within(deadline.left_s() / 2)  # the rest is for the transfer
-    name = session.name_of(role, deadline=deadline)
-    tenure = session.tenure_of(name, deadline=deadline)
-    statuses = {node.name: node.status for node in session.members()}
-    to = known_as(to, statuses)
-    # In these cases the transfer has its own answer, or stops no run.
-    if statuses.get(to) != MemberStatus.ALIVE:
-        return ""
-    check_undrained(session, role, to, deadline)
-    if term not in (None, tenure.term) or (holder and known_as(holder, statuses) != tenure.holder):
-        return ""
-    if to == tenure.holder or not _needs_standby(session, name, tenure, deadline):
-        return ""
-    return _check_standby(session, role, name, tenure, to, deadline)
-
-
-def _check_standby(
-    session: Session, role: str, name: str, tenure: Tenure, to: str, deadline: Deadline
-) -> str:
-    """Raise BadInput if no run on `to` could take the seat over. Return a warning if that is in doubt.
-
-    `role` is spelt as it was typed, and `name` as the voters know it.
-    """
-    base, _ = split_seat(name)
-    presence = standby_on(session, name, tenure, to, deadline)
-    fix = f"fix that on {to}, or choose a standby that `polity status` shows"
-    if presence is WaiterPresence.ABSENT:
-        if why := unfit_by_role(session, [base], Deadline(ANSWER_S)).get(base, {}).get(to):
-            raise BadInput(f"{to} is not fit for {role}, so nothing was transferred: {why}", hint=fix)
-        raise no_standby(role, to)
-    for report in read_reports(session, [to], roles={name, base}, deadline=deadline).values():
-        if report.disk_fault:
-            raise BadInput(f"{to} cannot write, so nothing was transferred: {report.disk_fault}", hint=fix)
-        if why_no_seat(report, {name, base}):
-            raise no_standby(role, to)
-        if why := why_not_take_over(report, {name, base}):
-            return f"{role} may not start on {to}, because {why}"
-    if presence is WaiterPresence.UNKNOWN:
-        return f"no run is known to stand by for {role} on {to}; `polity status` shows whether it starts"
-    return ""
-
-
-def wait_until_up(patience: Patience, seat: str, after_term: int, node: str, previous: str | None) -> Arrival:
-    """Return once the service has stayed up on `node`, in a term after `after_term`.
-
-    If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
-    """
-    arrival = Arrival(seat, after_term, [node])
-
-    def look(session: Session) -> Obstacle | None:
-        obstacle = arrival.look(session)
-        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
-            return None
-        hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
-        return obstacle._replace(hint=hint)
-
-    patience.until(look)
-    if arrival.is_steady and arrival.tenure.holder == node:
-        return arrival
-    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
-    back = Return(arrival, previous or node)
-    with suppress(StillWorking):
-        patience.until(back.look)
-    raise StillWorking(
-        f"{seat} has not come up on {node}: {why}. {back.outcome}",
-        hint="`polity status` shows what to correct",
-    )
+    for name in dict.fromkeys([seat, split_seat(seat)[0]]):
+        if use := uses.read(session, name, deadline):
+            return use.kind is Kind.SERVICE
+    return False

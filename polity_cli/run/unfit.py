@@ -18,7 +18,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import PLACE_S
-from polity_cli.run.reasons import DRAINED
+from polity_cli.run.reasons import DRAINED, is_requested_move
 from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.use import is_service
 from polity_cli.system.clock import Deadline
@@ -130,7 +130,7 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         if hint is not None and hint.tenure.holder != session.node:
             return None
     tenure = session.tenure_of(seat, deadline=deadline)
-    if tenure.holder != session.node or tenure.is_of_a_run:
+    if tenure.holder != session.node or tenure.slot != tenure.after_slot:
         return None
     if disk_pins.is_request(tenure):
         return tenure
@@ -141,4 +141,8 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         return None
     if is_run_here(session, seat, tenure, deadline):
         return None
+    if tenure.is_leased:  # Another run on this node may have won it, and still be waiting for its lease.
+        log = session.tenures(seat, current=tenure, limit=2, deadline=deadline)
+        if len(log) < 2 or not is_requested_move(log[0], log[1]):
+            return None
     return tenure

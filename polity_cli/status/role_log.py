@@ -6,7 +6,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, lacks_start
 from polity_cli.consensus.tenure import LEASED
-from polity_cli.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of
+from polity_cli.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of, is_requested_move
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline
 
@@ -69,7 +69,7 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
         return None
     if ending_of(reason).is_lost_lease:
         return LoggedMove.TAKE_OVER
-    if not entry.claim.startswith(LEASED):
+    if not entry.claim.startswith(LEASED) or is_requested_move(entry, earlier):
         return LoggedMove.TRANSFER
     # A run transfers a role only to its own node, so it has either taken the role over, or held it.
     return LoggedMove.TAKE_OVER if previous else None

@@ -57,6 +57,7 @@ class FakeRun:
 
     def __init__(self, blocks: Blocks, job: Job, node: str, stop: Stop) -> None:
         self.role, self.node = composed(job.role), node
+        self.seats = job.seats
         self.held: HeldRole | None = None
         self._blocks, self._voters, self._job, self._stop = blocks, blocks.voters, job, stop
         self._session = FakeSession(blocks.voters, node, Stop())

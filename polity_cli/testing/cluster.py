@@ -6,9 +6,14 @@ from contextlib import ExitStack
 from typing import Self, TypeVar
 
 from polity_cli.api import Polity
+from polity_cli.client.drains import check_undrained, check_unreserved
+from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, LostElection, RoleUnfilled
+from polity_cli.system.clock import Deadline
 
 T = TypeVar("T")
 
@@ -45,7 +50,7 @@ class Cluster(ABC):
             while True:
                 try:
                     try:
-                        return polity.run_transfer(role, node, force=True).result()
+                        return polity._start(Purpose.TRANSFER, _give, role, DEFAULT_TIMEOUT_S).result()
                     except RoleUnfilled:
                         return polity.run_election(role).result()
                 except LostElection:  # a waiter was quicker
@@ -73,3 +78,9 @@ class Cluster(ABC):
 
     @abstractmethod
     def _connect(self, node: str) -> Polity: ...
+
+
+def _give(session: Session, role: str, *, deadline: Deadline) -> Outcome:
+    """Transfer a role to the session's node permanently. With `run_transfer`, a service would come back."""
+    check_undrained(session, check_unreserved(role), session.node, deadline)
+    return session.transfer(role, session.node, deadline=deadline)

@@ -1,5 +1,6 @@
 """A cluster in memory, behind the real `Polity`."""
 
+from functools import partial
 from time import time
 from typing import Any, cast
 from unittest.mock import patch
@@ -10,10 +11,8 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.operation import Outcome
-from polity_cli.consensus.uses import Kind
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
-from polity_cli.maintenance.transfer import no_standby
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.status.judge import judge
@@ -22,9 +21,9 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks, FakeHold
 from polity_cli.testing.cluster import Cluster
-from polity_cli.testing.maintenance import FakeDrain, FakePause, resume
 from polity_cli.testing.memory import FakeClient, FakeVoters
-from polity_cli.view.view import View
+from polity_cli.testing.observed import ObservingSession
+from polity_cli.view.reader import read_view
 
 
 class FakeCluster(Cluster):
@@ -64,8 +63,12 @@ class FakeCluster(Cluster):
 
 
 class FakeBackend(Backend):
+    standby_wait_s = 0.0
+
     def __init__(self, blocks: Blocks, node: str) -> None:
-        super().__init__(cast(Client, FakeClient(blocks.voters, node)))
+        super().__init__(
+            cast(Client, FakeClient(blocks.voters, node, partial(ObservingSession, blocks, node)))
+        )
         self._blocks, self._node = blocks, node
 
     def hold(self, job: Job, closed: Stop, **options: Any) -> Hold:
@@ -80,31 +83,6 @@ class FakeBackend(Backend):
             self._blocks.uses.pop(role, None)
         return outcome
 
-    def check_target(
-        self, session: Session, role: str, to: str, holder: str | None, term: int | None, deadline: Deadline
-    ) -> str:
-        tenure = session.tenure_of(role)
-        would_move = to != tenure.holder and holder in (None, tenure.holder) and term in (None, tenure.term)
-        base, _ = split_seat(role)
-        use = self._blocks.uses.get(base)
-        is_service = not tenure.is_vacant and use is not None and use.kind is Kind.SERVICE
-        waiters = [*self._blocks.waiters(role), *self._blocks.waiters(base)]
-        if would_move and (tenure.is_leased or is_service) and to not in waiters:
-            raise no_standby(role, to)
-        return ""
-
-    def drain(self, node: str | None, reason: str, *, force: bool) -> FakeDrain:
-        return FakeDrain(self._blocks, node, reason, force=force)
-
-    def pause(self, role: str, reason: str, *, force: bool) -> FakePause:
-        return FakePause(self._blocks, role, reason, force=force)
-
-    def resume(self, session: Session, role: str, reason: str, deadline: Deadline) -> bool:
-        return resume(session, role, reason)
-
-    def waiters(self, session: Session, role: str, deadline: Deadline) -> list[str]:
-        return self._blocks.waiters(role)
-
     def status(self) -> Work:
         blocks, seats = self._blocks, dict[str, list[SeatFacts]]()
         with blocks.voters.lock, self.client.session() as session:
@@ -113,11 +91,10 @@ class FakeBackend(Backend):
                 role, log = split_seat(name)[0], session.tenures(name)
                 facts = SeatFacts(name, tenure, log=log, runs=slot_runs(log, tenure))
                 seats.setdefault(role if role in blocks.uses else name, []).append(facts)
-            roles = [
-                RoleFacts(role, blocks.uses.get(role), seats[role], blocks.waiters(role)) for role in seats
-            ]
+            view = read_view(session, roles_in(tenures), registers=tenures, reports={})
+            roles = [RoleFacts(role, blocks.uses.get(role), seats[role]) for role in seats]
             marks = {
                 node: SeatFacts(node, tenure, log=session.tenures(mark_of(node)))
                 for node, tenure in drained_in(tenures).items()
             }
-        return judge(roles, View(tenures), time(), None, marks)
+        return judge(roles, view, time(), None, marks)

@@ -17,7 +17,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus import verdicts
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.history import HistoryEntry, entry_of
-from polity_cli.consensus.messages import Lease
+from polity_cli.consensus.messages import Register
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Order, Outcome, Pace, Proposer, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
@@ -84,7 +84,9 @@ class FakeSession(Session):
     def __init__(self, voters: FakeVoters, node: str, stop: Stop) -> None:
         self.node, self.stop, self._memory = node, stop, voters
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
-        self.ledger = cast(Any, SimpleNamespace(register=self._register))
+        # This ledger belongs to no enrolled voter, so questions about queues go to `self.voters`.
+        identity = SimpleNamespace(voter=b"")
+        self.ledger = cast(Any, SimpleNamespace(register=self._register, me=lambda: identity))
 
     @property
     def has_agent(self) -> bool:
@@ -106,11 +108,6 @@ class FakeSession(Session):
 
     def name_of(self, role: str, **options: object) -> str:
         return composed(role)
-
-    def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
-        """A lease that names no node, and so never proves a holder dead."""
-        tenure = self.tenure_of(role)
-        return [Lease(b"", b"", b"", 0, None, tenure.term if tenure.is_leased else 0, 0, 0)]
 
     def contacts(self) -> dict[str, Contact]:
         nodes = enumerate(self.members(), 1)
@@ -153,8 +150,8 @@ class FakeSession(Session):
             self.tenure_of(role)
             return self._memory.logs[composed(role)][:limit]
 
-    def _register(self, name: str) -> SimpleNamespace:
-        return SimpleNamespace(confirmed=self._memory.tenures.get(name, VACANT))
+    def _register(self, name: str) -> Register:
+        return Register(confirmed=self._memory.tenures.get(name, VACANT))
 
     def _run(
         self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
@@ -170,13 +167,13 @@ class FakeSession(Session):
 class FakeClient:
     """The part of `Client` that `Polity` and its watches use."""
 
-    def __init__(self, voters: FakeVoters, node: str) -> None:
+    def __init__(self, voters: FakeVoters, node: str, new_session: Callable[[Stop], Session]) -> None:
         self.settings = Settings(f"{voters.electorate.polity.hex()}/{node}", None, "", "polity", None)
-        self._voters, self._node = voters, node
+        self._voters, self._new_session = voters, new_session
 
     @contextmanager
     def session(self, stop: Stop | None = None) -> Iterator[Session]:
-        yield FakeSession(self._voters, self._node, stop or Stop())
+        yield self._new_session(stop or Stop())
 
     def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_FakeFollower":
         return _FakeFollower(self._voters, roles, stop)

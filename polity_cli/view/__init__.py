@@ -6,5 +6,5 @@
     objections.objections(view, seat, target)   the reasons not to move or stop the service now
     policy.ruling(operation, objections)        whether a command refuses, waits or warns
 
-Only `read_view` talks to the cluster. A view is not atomic and grants nothing: every write keeps its guard.
+Only the reader talks to the cluster. A view is not atomic and grants nothing: every write keeps its guard.
 """

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from polity_cli.view.standbys import Eligibility, standby, standbys
 from polity_cli.view.view import View
-from polity_cli.wire.mirrors import has_only_copy
+from polity_cli.wire.mirrors import has_only_copy, out_of_sync_warning
 
 
 class Concern(Enum):
@@ -19,6 +19,8 @@ class Concern(Enum):
     """A job that was added with `--with` is running, and stopping the service would interrupt it."""
     ONLY_COPY = auto()
     """A node other than the target has the only up-to-date replica of a mirrored disk."""
+    OUT_OF_SYNC = auto()
+    """DRBD has found blocks that differ between the two replicas."""
     TARGET_DRAINED = auto()
     TARGET_ABSENT = auto()
     """Nothing on the target waits for the role."""
@@ -78,17 +80,20 @@ def _blocks(view: View, seat: str) -> Iterator[Objection]:
 
 def _running_jobs(view: View, seat: str) -> Iterator[Objection]:
     holder = view.tenure(seat).holder
-    for job in view.jobs_with(seat, holder):
-        if view.tenure(job).holder == holder:
+    for job in view.jobs_with(seat):
+        if holder in view.alive and view.tenure(job).holder == holder:
             text = f"the job {job} is running with {seat} on {holder}"
             yield Objection(Concern.JOB_RUNNING, str(holder), text, job)
 
 
 def _mirror(view: View, seat: str, target: str | None) -> Iterator[Objection]:
-    for node, runs in view.work(seat).items():
+    reported = view.work(seat)
+    for node, runs in reported.items():
         if node != target and any(has_only_copy(node, work) for work in runs):
             text = f"{node} has the only up-to-date copy of the disk of {seat}"
             yield Objection(Concern.ONLY_COPY, node, text)
+    if text := out_of_sync_warning(work for runs in reported.values() for work in runs):
+        yield Objection(Concern.OUT_OF_SYNC, view.tenure(seat).holder or "", text)
 
 
 def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
@@ -112,8 +117,8 @@ def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
 
 
 def _missing_jobs(view: View, seat: str, target: str) -> Iterator[Objection]:
-    on_target = view.jobs_with(seat, target)
-    for job in view.jobs_with(seat, view.tenure(seat).holder):
-        if job not in on_target:
+    holder = view.tenure(seat).holder
+    for job, nodes in view.jobs_with(seat).items():
+        if holder in nodes and target not in nodes:
             text = f"{target} does not report the job {job}, which runs only where {seat} is up"
             yield Objection(Concern.TARGET_LACKS_JOB, target, text, job)

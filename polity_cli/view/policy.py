@@ -37,6 +37,7 @@ _TABLE = {
     Concern.BLOCKED:          (WARN,    IGNORE, REFUSE,   IGNORE, WAIT),
     Concern.JOB_RUNNING:      (WARN,    WAIT,   REFUSE,   WARN,   IGNORE),
     Concern.ONLY_COPY:        (WARN,    WAIT,   REFUSE,   IGNORE, IGNORE),
+    Concern.OUT_OF_SYNC:      (WARN,    WARN,   WARN,     IGNORE, IGNORE),
     Concern.TARGET_DRAINED:   (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),
     Concern.TARGET_ABSENT:    (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),
     Concern.TARGET_UNFIT:     (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),

@@ -46,7 +46,7 @@ def progress(view: View, seat: str) -> ServiceProgress:
     """Return the state of the service on a seat.
 
     The service counts as up only if its holder reports that for the current term. The exception is a pinned
-    service, which keeps running even if its node loses the role.
+    service, which keeps running even if its node loses the role, and is up even if its health check fails.
     """
     tenure = view.tenure(seat)
     reported = view.work(seat)

@@ -31,13 +31,20 @@ _LIST_S = 1.0
 """The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
 
 
+def read_queues(session: Session, roles: Iterable[str], deadline: Deadline) -> dict[str, Sequence[Place]]:
+    """Return the queues of those roles for which a voter answers. Raises SerfError."""
+    queues: dict[str, Sequence[Place]] = {}
+    for role in roles:
+        queue = queue_of(session, role, deadline=deadline)
+        if queue is not None:
+            queues[role] = queue.places
+    return queues
+
+
 def with_queues(session: Session, view: View, seats: Collection[str], deadline: Deadline) -> View:
     """Add the queues and notes of these seats, as one voter knows them. Raises SerfError."""
-    queues = {}
-    for name in sorted({name for seat in seats for name in view.names_of(seat)}):
-        queue = queue_of(session, name, deadline=deadline.within(ANSWER_S))
-        if queue is not None:
-            queues[name] = queue.places
+    names = sorted({name for seat in seats for name in view.names_of(seat)})
+    queues = read_queues(session, names, deadline.within(ANSWER_S * len(names)))
     notes = unfit_by_role(session, queues, deadline.within(ANSWER_S))
     return view._replace(queues=queues, notes=_parse_notes(notes))
 

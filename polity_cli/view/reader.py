@@ -14,7 +14,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
-from polity_cli.view.queues import with_all_queues, with_missed_places, with_queues
+from polity_cli.view.queues import read_queues, with_all_queues, with_missed_places, with_queues
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
@@ -68,7 +68,7 @@ def read_view(
     lacks_jobs = registers is None and seats is not None and depth is Depth.OBJECTIONS
     if registers is None:
         registers = _read_registers(session, seats, depth, target, deadline)
-    view = View(registers, {member.name: member.status for member in session.members()})
+    view = View(registers, _members(session))
 
     if depth >= Depth.STANDBYS and seats is None:
         view = with_all_queues(session, view, deadline.within(DEFAULT_TIMEOUT_S))
@@ -90,6 +90,16 @@ def read_view(
         view = _with_jobs(session, view, seats)
     expired = {seat for seat in seats if view.left_on(seat) and _has_lock_expired(session, view, seat)}
     return view._replace(expired_locks=expired) if expired else view
+
+
+def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:
+    """Read a view that has only the queue of a seat. On a voter, that needs no query. Raises SerfError."""
+    view = View(members=_members(session))
+    return view._replace(queues=read_queues(session, view.names_of(seat), deadline))
+
+
+def _members(session: Session) -> dict[str, str]:
+    return {member.name: member.status for member in session.members()}
 
 
 def _read_registers(
@@ -130,7 +140,7 @@ def _with_jobs(session: Session, view: View, seats: Collection[str]) -> View:
     """Add the tenures of the `--with` jobs. They get their own time limit, which no silent node uses up."""
     registers = dict(view.registers)
     for seat in seats:
-        for job in view.jobs_with(seat, view.tenure(seat).holder):
+        for job in view.jobs_with(seat):
             registers[job] = session.tenure_of(job)
     return view._replace(registers=registers)
 

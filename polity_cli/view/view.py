@@ -84,6 +84,7 @@ class View(_ViewFields):
         return [role] if role == seat else [role, seat]
 
     def is_service(self, seat: str) -> bool:
+        """Return whether the role is recorded as a service. Only a view of all registers has the records."""
         use = self.uses.get(self.role_of(seat))
         return use is not None and use.kind is Kind.SERVICE
 
@@ -108,12 +109,18 @@ class View(_ViewFields):
                 by_node.setdefault(node, []).append(work)
         return by_node
 
-    def jobs_with(self, seat: str, node: str | None) -> list[str]:
-        """Return the jobs that were added on a node with `--with` and this seat's role."""
-        if node is None or node not in self.reports:
-            return []
-        role = self.role_of(seat)
-        return sorted(work.role for work in self.reports[node].work if work.with_service == role)
+    def jobs_with(self, seat: str) -> Mapping[str, Collection[str]]:
+        """Return the jobs that were added `--with` this seat's role, each with the nodes that report it."""
+        return self._jobs.get(self.role_of(seat), {})
+
+    @cached_property
+    def _jobs(self) -> Mapping[str, Mapping[str, Collection[str]]]:
+        by_service: dict[str, dict[str, set[str]]] = defaultdict(dict)
+        for node, report in self.reports.items():
+            for work in report.work:
+                if work.with_service:
+                    by_service[work.with_service].setdefault(work.role, set()).add(node)
+        return by_service
 
     @cached_property
     def _holders(self) -> Mapping[str, Collection[str]]:

@@ -374,7 +374,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("was_drained", "yes/no"),
         _SECONDS,
     ),
-    "pause": (Key("outcome", "paused"), _ROLE_NAME, _SECONDS),
+    "pause": (
+        Key("outcome", "paused"),
+        _ROLE_NAME,
+        _more("warnings", "[text]", "the `--with` jobs that the pause interrupted"),
+        _SECONDS,
+    ),
     "pin": (Key("outcome", "pinned"), Key("pins", "[pinned seat]"), _SECONDS),
     "unpin": (
         Key("outcome", "unpinned|not_pinned"),
@@ -421,7 +426,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("previous_holder", "text?", "the node that lost the role"),
         Key("term", "count?", _TERM),
-        _more("warning", "text", "why the work of a run may not go on"),
+        _more("warning", "text", "why the service may not start, and which jobs are interrupted"),
         *OPERATION,
     ),
     "run": (

@@ -5,11 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance import arrival
 from polity_cli.maintenance.arrival import Arrival, Return
-from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
+from polity_cli.view.view import View
+from polity_cli.wire.report import LONGEST_START_S, NodeReport, Phase, WorkReport
 
 
 @pytest.fixture
@@ -17,20 +19,20 @@ def session(monkeypatch):
     """n2 holds db and reports a start since time 0. n1 has the work lock, and a place in the queue."""
     made = Mock(now_s=0.0)
     made.held = {"db": Tenure(3, "n2", b"claim"), lock_of("db"): Tenure(1, "n1", b"claim")}
-    made.tenure_of = lambda name, deadline: made.held[name]
     made.tenures.return_value = []
     made.leases.return_value = [SimpleNamespace(term=3, left_s=10, older_s=0)]
-    made.members.return_value = [SimpleNamespace(name="n1", status="alive")]
+    made.status = {"n1": "alive", "n2": "alive"}
 
     def deadline(limit_s):
         end_s = made.now_s + limit_s
         return SimpleNamespace(left_s=lambda: max(0, end_s - made.now_s))
 
+    def read_view(*_, **__):
+        work = WorkReport("db", phase=Phase.STARTING, phase_s=made.now_s, seat="db", term=3)
+        return View(made.held, made.status, {"n2": NodeReport(work=(work,))}, {"db": [Place("n1", 0, 2, 0)]})
+
     monkeypatch.setattr(arrival, "Deadline", deadline)
-    monkeypatch.setattr(arrival, "queue_of", lambda *_, **__: Mock(places=[Mock(node="n1")]))
-    monkeypatch.setattr(
-        Arrival, "_work_on", lambda *_: [WorkReport(phase=Phase.STARTING, phase_s=made.now_s)]
-    )
+    monkeypatch.setattr(arrival, "read_view", read_view)
     return made
 
 
@@ -57,7 +59,7 @@ def test_a_slow_stop_is_no_part_of_the_next_start(session):
 
 
 def test_no_service_returns_to_a_node_that_has_died(session):
-    session.members.return_value[0].status = "failed"
+    session.status["n1"] = "failed"
     assert way_back(session).look(session)
     session.transfer.assert_not_called()
 
@@ -66,9 +68,9 @@ def test_a_role_that_has_returned_to_no_run_is_left_to_the_standbys(session):
     back = way_back(session)
     assert back.look(session)
     assert session.transfer.call_args.args == ("db", "n1")
+    assert session.transfer.call_args.kwargs["leased"], "so that the move expires"
     session.held["db"], session.leases.return_value = Tenure(5, "n1", b"claim"), []
     assert back.look(session)
-    session.recall.assert_not_called()
     session.now_s += 60
     assert back.look(session) is None
-    assert (session.recall.call_args.kwargs["term"], back.outcome) == (5, "db is NOT up again yet")
+    assert back.outcome == "db is NOT up again yet"

@@ -1,18 +1,17 @@
 """Which services `polity rebalance` may move, and where to."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from polity_cli.client import queues
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.consensus.places import Place, RoleQueue
+from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import LEASED, PAUSED, PINNED, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance import layout
 from polity_cli.maintenance.balance import SeatOptions
-from polity_cli.transport.port import Node
+from polity_cli.system.clock import Deadline
+from polity_cli.view import queues
+from polity_cli.view.view import View
 from polity_cli.wire.report import LONGEST_START_S, NodeReport, Phase, WorkReport
 
 
@@ -28,7 +27,7 @@ class World:
         self.status = dict.fromkeys(("n1", "n2", "n3"), "alive")
         self.priorities = {"n2": 0, "n3": 0}
         self.work = {node: WorkReport("web", phase=Phase.STANDBY) for node in self.priorities}
-        self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web")
+        self.work["n1"] = WorkReport("web", phase=Phase.UP, phase_s=60.0, seat="web", term=1)
         self.nodes = dict.fromkeys(self.status, NodeReport())
         self.jobs = dict.fromkeys(self.status, WorkReport("dump", with_service="web"))
         self.missed_by_voter = [(), (), ()]
@@ -42,18 +41,15 @@ class World:
         self.tenures[name] = Tenure(3, holder, claim)
 
     def look(self, settled=()):
-        members = [Node(node, status, True) for node, status in self.status.items()]
-        session = SimpleNamespace(holders=lambda deadline: self.tenures, members=lambda: members)
         places = tuple(Place(node, priority, 2, 0) for node, priority in self.priorities.items())
         reports = {
             node: self.nodes[node]._replace(work=(work, self.jobs[node])) for node, work in self.work.items()
         }
         known = [tuple(it for it in places if it.node not in missed) for missed in self.missed_by_voter]
+        view = View(self.tenures, self.status, reports, {"web": known[0]})
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(layout, "queue_of", lambda *_, **__: RoleQueue(places=known[0]))
             patch.setattr(queues, "places_by_voter", lambda *_: known)
-            patch.setattr(layout, "read_reports", lambda *_, **__: reports)
-            return layout.Layout(session, settled)
+            return layout.Layout(queues.with_missed_places(None, view, ["web"], None, Deadline(1)), settled)
 
 
 def options(*standbys, home=None):
@@ -64,7 +60,7 @@ STUCK = {
     "it is pinned": lambda world: world.hold(lock_of("web"), "n1", PINNED),
     "that node is down": lambda world: world.status.update(n1="failed"),
     "that node is drained": lambda world: world.hold(mark_of("n1"), "n1"),
-    "it is blocked": lambda world: world.report("n3", phase=Phase.BLOCKED),
+    "it is blocked": lambda world: world.report("n3", phase=Phase.BLOCKED, why="busy"),
     "it is blocked ": lambda world: world.hold(lock_of("web"), "gone"),
     "the job dump runs with it": lambda world: world.hold("dump", "n1", LEASED),
     "that node holds it without a run": lambda world: world.hold("web", "n1"),
@@ -140,13 +136,13 @@ def test_only_its_home_takes_a_service_to_a_worse_priority():
 
 @pytest.mark.parametrize("phase", [Phase.STANDBY, Phase.STARTING, Phase.UP])
 def test_a_service_that_has_just_moved_is_awaited(phase):
-    (world := World()).report("n1", phase=phase, phase_s=1.0)
+    (world := World()).report("n1", phase=phase, phase_s=1.0, term=0 if phase == Phase.STANDBY else 1)
     assert world.look().starting == ["web"]
 
 
 def test_a_standby_with_a_lower_max_gets_no_seat():
     (world := World()).hold("web#2", "n2", LEASED)
-    world.report("n2", phase=Phase.UP, phase_s=60.0, seat="web#2", seats=2)
+    world.report("n2", phase=Phase.UP, phase_s=60.0, seat="web#2", term=3, seats=2)
     assert not world.look().options["web"].standbys
     world.report("n3", seats=2)
     assert world.look().options["web"].standbys == {"n3"}

@@ -12,12 +12,12 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
-from polity_cli.maintenance import patience
+from polity_cli.maintenance import patience, transfer_target
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.patience import Patience, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.transfer import check_target
-from polity_cli.run import pins, transfer_target
+from polity_cli.maintenance.transfer import Transfer, TransferRequest
+from polity_cli.run import pins
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 
@@ -91,7 +91,7 @@ def test_a_service_that_is_paused_or_moving_needs_a_standby_too(cluster, holder)
     n1 = cluster.session("n1")
     n1.transfer("db", holder, anew=True)
     with pytest.raises(BadInput, match="no run stands by for db on n3"):
-        check_target(n1, "db", "n3", None, None, soon())
+        Transfer(TransferRequest("n3")).attempt(n1, "db", deadline=soon())
 
 
 def test_a_repeated_forget_frees_the_name(cluster):

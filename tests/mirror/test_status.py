@@ -10,12 +10,13 @@ from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import StillWorking
 from polity_cli.http.metrics import _mirrors
-from polity_cli.maintenance import objections
+from polity_cli.maintenance import node_checks
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.setup import mirrors
 from polity_cli.units.storage.mirror import drbd, marks
 from polity_cli.units.storage.mirror.findings import MirrorView, fields_of
 from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
+from polity_cli.view.view import View
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.pair import CONSISTENT, DISKLESS, INCONSISTENT, UP_TO_DATE
@@ -126,11 +127,10 @@ def test_no_loss_is_accepted_while_the_current_copy_is_up(monkeypatch):
 
 def test_a_drain_notices_a_mirror_that_has_broken_meanwhile(monkeypatch):
     current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
-    monkeypatch.setattr(objections, "read_reports", lambda *_, **__: {"db1": current})
-    monkeypatch.setattr(objections, "alive_nodes", lambda _: ["db1"])
-    monkeypatch.setattr(objections, "check_dispensable", lambda *_: None)
-    monkeypatch.setattr(objections.Objections, "_needed_for_quorum", lambda *_: None)
-    assert "only current copy" in str(objections.Objections("db1", None).to_switching_off(None, {}))
+    monkeypatch.setattr(node_checks, "read_view", lambda *_, **__: View(reports={"db1": current}))
+    monkeypatch.setattr(node_checks, "check_dispensable", lambda *_: None)
+    monkeypatch.setattr(node_checks.NodeChecks, "_needed_for_quorum", lambda *_: None)
+    assert "only current copy" in str(node_checks.NodeChecks("db1", None).to_switching_off(None, {}))
 
 
 def test_a_rescue_makes_the_mark_unknown():

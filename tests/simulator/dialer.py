@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from polity_cli.client.connect import Dialer
 from polity_cli.config.paths import file_of
+from polity_cli.serf.types import Ack
 from polity_cli.transport.access import AgentAddress
 
 
@@ -47,6 +48,10 @@ class SimSerf:
 
     def event(self, name, payload):
         pass
+
+    def query(self, name, *, filter_nodes, **options):
+        """Acknowledge every ping. That is the worst case, in which a node dies just after it has answered."""
+        return [Ack(node) for node in filter_nodes]
 
     def set_timeout(self, timeout_s):
         pass

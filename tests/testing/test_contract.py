@@ -140,7 +140,7 @@ def test_a_transfer_to_a_node_that_does_not_stand_by(nodes, caplog):
     assert "force=True" in caught.value.hint
     assert n1.tenure("lonely").term == held.term
     assert n1.run_transfer("lonely", "n2").result().holder == "n2"
-    assert "n2 is no fit standby for lonely" in caplog.text
+    assert "no run stands by for lonely on n2, so it may not start there" in caplog.text
     held.release()
     nodes.revoke("lonely")
 

@@ -5,6 +5,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
+from polity_cli.cli.common.terminal import printable
 from polity_cli.maintenance.patience import TIMEOUT_S
 from polity_cli.maintenance.pause import Pause
 
@@ -39,5 +40,11 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     work = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:
         work.run(invocation.patience())
-        data = {"outcome": "paused", "role": work.role, "seconds": invocation.seconds()}
-        return invocation.report(Answer(data, f"{work.role} is paused"))
+        data = {
+            "outcome": "paused",
+            "role": work.role,
+            "warnings": work.warnings,
+            "seconds": invocation.seconds(),
+        }
+        note = "\n".join(f"polity: {printable(text)}" for text in work.warnings)
+        return invocation.report(Answer(data, f"{work.role} is paused", note=note))

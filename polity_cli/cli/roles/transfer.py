@@ -1,5 +1,7 @@
 """`polity transfer ROLE --to NODE`."""
 
+from functools import partial
+
 import click
 
 from polity_cli.cli.common.invocation import Invocation, open_invocation
@@ -12,13 +14,17 @@ from polity_cli.cli.common.options import (
     with_options,
 )
 from polity_cli.cli.common.results import holder_and_term
-from polity_cli.cli.roles.decision import decide
+from polity_cli.cli.common.terminal import printable, say
+from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.client.drains import check_unreserved
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.client.explain import error_of
+from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.maintenance.patience import TIMEOUT_S, soon
-from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.transfer import check_service, check_target, wait_until_up
+from polity_cli.maintenance.patience import TIMEOUT_S, Patience
+from polity_cli.maintenance.transfer import (
+    Transfer,
+    TransferRequest,
+)
 from polity_cli.system.clock import Deadline
 
 
@@ -37,6 +43,12 @@ from polity_cli.system.clock import Deadline
     help="Exit with 0 only when the service has been up on NODE for 5 s, and with 3 if it fails there. "
     "Waits for up to an hour, or for --timeout.",
 )
+@click.option(
+    "--wait-for-jobs",
+    is_flag=True,
+    help="Wait for running --with jobs of the service instead of interrupting them. Waits for up to an hour, "
+    "or for --timeout, and then exits with 3.",
+)
 @holder_option
 @term_option
 @reason_option
@@ -46,6 +58,7 @@ def transfer(
     to: str,
     force: bool,
     until_up: bool,
+    wait_for_jobs: bool,
     holder: str | None,
     term: int | None,
     reason: str,
@@ -60,40 +73,47 @@ def transfer(
     If the old holder is running a command under `polity run`, that command is stopped first. Only then does a
     waiting `polity run` on NODE start its command. If no run stands by on NODE, the transfer is refused with
     exit code 2. If that cannot be known, as beside earlier versions of polity, it happens with a warning.
+
+    If NODE does not start a service, for example because it has just failed, another standby takes over. A
+    running job that was added with --with is interrupted, and named in a warning.
     """
     check_unreserved(check_role(role))
     check_name(to, "node name", MAX_NODE_BYTES)
     if holder is not None:
         check_name(holder, "holder's name", MAX_NODE_BYTES)
+    work = Transfer(TransferRequest(to, holder, term, reason, force, wait_for_jobs, until_up))
     with open_invocation("transfer", options) as invocation:
-        session = invocation.connect()
-        warning = ""
-        if until_up:
-            check_service(session, role, invocation.deadline)
-
-        def operation(seat: str, *, deadline: Deadline, retry: bool) -> Outcome:
-            nonlocal warning
-            if not force:
-                warning = check_target(session, seat, to, holder, term, deadline)
-            return session.transfer(
-                seat, to, holder=holder, term=term, reason=reason, deadline=deadline, retry=retry
-            )
-
-        decision = decide(invocation, Purpose.TRANSFER, role, unless_pinned(session, operation, to=to))
-        tenure = decision.outcome.tenure
-        previous = decision.outcome.previous_holder
-        has_moved = decision.outcome.verdict is Verdict.TRANSFERRED
-        if not has_moved:
-            warning = ""
+        if wait_for_jobs:
+            decision = _after_jobs(invocation, work, role)
+        else:
+            decision = decide(invocation, Purpose.TRANSFER, role, partial(work.attempt, invocation.connect()))
+        outcome = decision.outcome
+        previous = outcome.previous_holder
+        note = "\n".join(f"polity: {printable(text)}" for text in work.warnings)
         lines = []
-        if decision.error is None and tenure is not None:
-            lines.append(_result(role, tenure, previous, has_moved=has_moved))
+        if decision.error is None and outcome.tenure is not None:
+            has_moved = outcome.verdict is Verdict.TRANSFERRED
+            lines.append(_result(role, outcome.tenure, previous, has_moved=has_moved))
             if until_up:
-                seat = session.name_of(role, deadline=soon())
-                lines.append(_wait_until_up(invocation, seat, tenure, previous))
-        data = {**holder_and_term(tenure), "previous_holder": previous, "warning": warning}
-        note = f"polity: {warning}" if warning else ""
+                patience = _patience(invocation)
+                for line in note.splitlines():  # The wait may be long, and may end in an error.
+                    say(line)
+                note = ""
+                arrival = work.await_service(patience, outcome)
+                lines.append(arrival.doubt or f"{arrival.seat} is up on {outcome.tenure.holder}")
+        data = {
+            **holder_and_term(outcome.tenure),
+            "previous_holder": previous,
+            "warning": "; ".join(work.warnings),
+        }
         return invocation.report(decision.answer(data, "\n".join(lines), note))
+
+
+def _after_jobs(invocation: Invocation, work: Transfer, role: str) -> RoleOutcome:
+    outcome = work.attempt_after_jobs(_patience(invocation), role)
+    session = invocation.connect()
+    error = error_of((Purpose.TRANSFER, role), outcome, session.electorate(), session.members())
+    return RoleOutcome(role, outcome, error, invocation.seconds())
 
 
 def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool) -> str:
@@ -102,9 +122,8 @@ def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool)
     return f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
 
 
-def _wait_until_up(invocation: Invocation, seat: str, given: Tenure, previous: str | None) -> str:
-    """Return the line that says that the service is up. Raises StillWorking."""
+def _patience(invocation: Invocation) -> Patience:
+    """Return the retry loop for a wait, which has a longer default time limit than the transfer itself."""
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)
-    arrival = wait_until_up(invocation.patience(), seat, given.term - 1, str(given.holder), previous)
-    return arrival.doubt or f"{seat} is up on {given.holder}"
+    return invocation.patience()

@@ -67,6 +67,7 @@ _SIMULATED = (
     "failover",
     "maintenance",
     "reports",
+    "view",
     "run",
     "status",
     "system",

@@ -28,7 +28,7 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NotFit
-from polity_cli.maintenance import objections
+from polity_cli.maintenance import node_checks
 from polity_cli.run import lifecycle, nesting
 from tests.judges.operation import Violation
 from tests.judges.runs import Event, Span, spans
@@ -120,7 +120,7 @@ class Maintenance(Simulation):
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(lifecycle, "check_fit", self._check_fit)
-            patch.setattr(objections, ROLL_CALL, self._watching_roll_call(objections.voter_list))
+            patch.setattr(node_checks, ROLL_CALL, self._watching_roll_call(node_checks.voter_list))
             for method in ("recall", "transfer"):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))
             patch.setattr(nesting, "os", _Os(self._variables))

@@ -15,14 +15,14 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
-from polity_cli.maintenance import admission, departures, evacuation, objections, pause
+from polity_cli.maintenance import admission, departures, evacuation, node_checks, pause
 from polity_cli.maintenance.admission import DrainAdmission
+from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import LeavingCommands
 from polity_cli.maintenance.evacuation import Evacuation
-from polity_cli.maintenance.objections import Objections
+from polity_cli.maintenance.node_checks import NodeChecks
 from polity_cli.maintenance.patience import soon
 from polity_cli.maintenance.pause import Pause
-from polity_cli.maintenance.standbys import Standbys
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run
@@ -107,9 +107,9 @@ _STEPS_BACK_LATE = script_of(
 
 @bug("D2", script_of(*(drain_of(it, 1.0, stalls=_LATE) for it in ("n0", "n1"))), Bug.MARK_COMES_LAST)
 def _mark_comes_last(patch: Patch) -> None:
-    shipped = Objections._needed_for_quorum
+    shipped = NodeChecks._needed_for_quorum
     patch.setattr(
-        Objections,
+        NodeChecks,
         "_needed_for_quorum",
         lambda self, session, tenures, state: (
             None if self._node in drained_in(tenures) else shipped(self, session, tenures, state)
@@ -119,21 +119,21 @@ def _mark_comes_last(patch: Patch) -> None:
 
 @bug("D2", script_of(drain_of("n0", 1.0), drain_of("n1", 3.0)), Bug.DRAINED_VOTER_COUNTS)
 def _drained_voter_counts(patch: Patch) -> None:
-    shipped = Objections._needed_for_quorum
+    shipped = NodeChecks._needed_for_quorum
     patch.setattr(
-        Objections, "_needed_for_quorum", lambda self, session, _, state: shipped(self, session, {}, state)
+        NodeChecks, "_needed_for_quorum", lambda self, session, _, state: shipped(self, session, {}, state)
     )
 
 
 @bug("D2", script_of(Incident(1.0, "n2", Kind.CRASH), drain_of("n0", 2.0)), Bug.SILENT_VOTER_COUNTS)
 def _silent_voter_counts(patch: Patch) -> None:
-    shipped = objections.voter_list
+    shipped = node_checks.voter_list
 
     def all_answer(session: Session, *, deadline: Deadline):
         found = shipped(session, deadline=deadline)
         return found._replace(voters=tuple(it._replace(answers=True) for it in found.voters))
 
-    patch.setattr(objections, "voter_list", all_answer)
+    patch.setattr(node_checks, "voter_list", all_answer)
 
 
 @bug(
@@ -146,20 +146,20 @@ def _silent_voter_counts(patch: Patch) -> None:
     Bug.ROLL_CALL_COMES_FIRST,
 )
 def _roll_call_comes_first(patch: Patch) -> None:
-    shipped = Objections._needed_for_quorum
+    shipped = NodeChecks._needed_for_quorum
 
-    def lack(self: Objections, session: Session, _, state: str):
-        found, roll_call = objections.voter_list(session, deadline=soon()), objections.voter_list
+    def lack(self: NodeChecks, session: Session, _, state: str):
+        found, roll_call = node_checks.voter_list(session, deadline=soon()), node_checks.voter_list
         tenures = session.holders(deadline=soon())
-        objections.voter_list = lambda *_, **__: (
+        node_checks.voter_list = lambda *_, **__: (
             found
         )  # `shipped` never sleeps now, so no other drain sees it
         try:
             return shipped(self, session, tenures, state)
         finally:
-            objections.voter_list = roll_call
+            node_checks.voter_list = roll_call
 
-    patch.setattr(Objections, "_needed_for_quorum", lack)
+    patch.setattr(NodeChecks, "_needed_for_quorum", lack)
 
 
 @bug("D2", _STEPS_BACK_LATE, Bug.UNGUARDED_STEP_BACK)
@@ -305,7 +305,7 @@ def a_drain_takes_each_lease_to_be_over(patch: Patch) -> None:
     script_of(service("n0"), service("n1", 2.0), drain_of("n0", 6.0), unfit=(("n1", 5.9),)),
 )
 def a_place_in_the_queue_counts_as_a_standby(patch: Patch) -> None:
-    patch.setattr(Standbys, "_is_renewed", lambda *_: True)
+    patch.setattr(StandbyConfirmation, "_is_renewed", lambda *_: True)
 
 
 @bug("L", script_of(drain_of("n0", 1.0), service("n0", 3.0)))

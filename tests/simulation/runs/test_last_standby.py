@@ -12,10 +12,10 @@ import pytest
 
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
-from polity_cli.maintenance import standbys
+from polity_cli.maintenance import confirmation
 from polity_cli.maintenance.admission import DrainAdmission
-from polity_cli.maintenance.objections import Objections
-from polity_cli.transport.port import Node
+from polity_cli.maintenance.node_checks import NodeChecks
+from polity_cli.view.view import View
 from tests.simulation.runs.maintenance import simulate
 from tests.simulation.runs.maintenance_bugs import drain_of
 from tests.simulation.runs.maintenance_plan import SERVICE, Order, Script, Verb, script_of, service
@@ -57,14 +57,14 @@ SEARCHES = {
 @pytest.mark.parametrize("name", SEARCHES)
 def test_the_last_standby_is_not_drained_while_the_service_needs_it(name: str, monkeypatch) -> None:
     assert not any(map(loses_the_service, SEARCHES[name]))
-    shipped = Objections._needed_as_standby
+    shipped = NodeChecks._needed_as_standby
 
-    def only_beside_drained_holders(self, session, tenures):
-        obstacle = shipped(self, session, tenures)
+    def only_beside_drained_holders(self, session, view):
+        obstacle = shipped(self, session, view)
         is_alive = all(it.status == "alive" for it in session.members())
         return obstacle if obstacle and "is leaving" in obstacle.text and is_alive else None
 
-    monkeypatch.setattr(Objections, "_needed_as_standby", only_beside_drained_holders)
+    monkeypatch.setattr(NodeChecks, "_needed_as_standby", only_beside_drained_holders)
     assert any(map(loses_the_service, SEARCHES[name]))
 
 
@@ -89,7 +89,7 @@ def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     shipped = DrainAdmission._step_back_if_needed
 
     def without_a_second_look_at_standbys(self, *rest):
-        self._objections._needed_as_standby = lambda *_: None
+        self._checks._needed_as_standby = lambda *_: None
         return shipped(self, *rest)
 
     monkeypatch.setattr(DrainAdmission, "_step_back_if_needed", without_a_second_look_at_standbys)
@@ -98,17 +98,14 @@ def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
 
 def test_a_renewal_that_one_voter_has_missed_is_no_sign_of_life(monkeypatch) -> None:
     place = Place("n1", 0, 7, 0)
-    monkeypatch.setattr(standbys, "queue_of", lambda *_, **__: SimpleNamespace(places=[place]))
-    monkeypatch.setattr(standbys, "ask_to_renew", lambda *_: None)
-    monkeypatch.setattr(standbys, "monotonic", lambda: 0.0)
-    monkeypatch.setattr(standbys, "read_reports", lambda *_, **__: {})
-    watch = standbys.Standbys("web")
+    view = View(members={"n1": "alive"}, queues={"web": [place]})
+    monkeypatch.setattr(confirmation, "ask_to_renew", lambda *_: None)
+    monkeypatch.setattr(confirmation, "monotonic", lambda: 0.0)
+    watch = confirmation.StandbyConfirmation("web")
 
     def is_ready(**left_s: int) -> bool:
         leases = [Lease(b"", it.encode(), b"", 0, "n1", place.ticket, left_s[it], 0) for it in left_s]
-        session = SimpleNamespace(
-            has_agent=True, members=lambda: [Node("n1", "alive", True)], place_leases=lambda *_, **__: leases
-        )
-        return watch.is_one_ready(session, ())
+        session = SimpleNamespace(has_agent=True, place_leases=lambda *_, **__: leases)
+        return watch.is_one_ready(session, view)
 
     assert [is_ready(a=60, b=60), is_ready(a=60, c=85), is_ready(b=90, c=90)] == [False, False, True]

@@ -8,8 +8,8 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.rescue import rescue
-from polity_cli.run import transfer_target
-from polity_cli.run.transfer_target import WaiterPresence, standby_on
+from polity_cli.maintenance import transfer_target
+from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.simulator.calls import alter
@@ -23,10 +23,18 @@ def cluster(simulated):
     return made
 
 
+def standby_on(session, seat, node):
+    deadline = Deadline(7)
+    view = read_target(session, seat, node, deadline, wait_s=STANDBY_WAIT_S)
+    if node in view.places(seat):
+        return "present"
+    return "unknown" if may_wait_unseen(session, view, seat, node, deadline) else "absent"
+
+
 def standby(cluster, node):
     session = cluster.session("n1")
-    tenure = session.elect("web", leased=True).tenure
-    return standby_on(session, "web", tenure, node, Deadline(7))
+    session.elect("web", leased=True)
+    return standby_on(session, "web", node)
 
 
 def enter(cluster, node):
@@ -36,38 +44,38 @@ def enter(cluster, node):
 def test_only_a_place_of_the_node_itself_counts(cluster):
     enter(cluster, "n2")
     assert [standby(cluster, node) for node in ("n2", "n3")] == [
-        WaiterPresence.PRESENT,
-        WaiterPresence.ABSENT,
+        "present",
+        "absent",
     ]
 
 
 def test_a_place_in_the_queue_of_the_role_counts_for_each_seat(cluster):
     enter(cluster, "n2")
     session = cluster.session("n1")
-    tenure = session.elect("web#2", leased=True).tenure
-    assert standby_on(session, "web#2", tenure, "n2", Deadline(7)) is WaiterPresence.PRESENT
+    session.elect("web#2", leased=True)
+    assert standby_on(session, "web#2", "n2") == "present"
 
 
 def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
     monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
-    assert standby(cluster, "n2") is WaiterPresence.PRESENT
+    assert standby(cluster, "n2") == "present"
 
 
 def test_a_place_counts_although_this_voter_has_missed_it(cluster):
     with cluster.without("n1"):
         enter(cluster, "n2")
-    assert standby(cluster, "n2") is WaiterPresence.PRESENT
+    assert standby(cluster, "n2") == "present"
 
 
 def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
-    assert standby(cluster, "n4") is WaiterPresence.UNKNOWN
+    assert standby(cluster, "n4") == "unknown"
     with cluster.without("n3"):
-        assert standby(cluster, "n3") is WaiterPresence.UNKNOWN
+        assert standby(cluster, "n3") == "unknown"
 
 
 def test_places_may_be_missing_just_after_a_change_of_the_electorate(cluster, monkeypatch):
     monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
-    assert standby(cluster, "n2") is WaiterPresence.UNKNOWN
+    assert standby(cluster, "n2") == "unknown"
 
 
 @pytest.mark.parametrize("seat", ["web", "web#2"])
@@ -82,7 +90,7 @@ def test_a_place_counts_although_a_change_had_no_room_for_it(simulated, seat):
     enter(cluster, "n4")
     alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
     assert not cluster.ledger("n4").queue("web").places
-    assert standby_on(cluster.session("n4"), seat, tenure, "n4", Deadline(7)) is WaiterPresence.PRESENT
+    assert standby_on(cluster.session("n4"), seat, "n4") == "present"
 
 
 def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
@@ -90,8 +98,8 @@ def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known
         cluster.session(node).elect("web", leased=leased)
         cluster.session(node).recall("web")
     assert [standby(cluster, node) for node in ("n2", "n3")] == [
-        WaiterPresence.ABSENT,
-        WaiterPresence.UNKNOWN,
+        "absent",
+        "unknown",
     ]
 
 
@@ -101,4 +109,4 @@ def test_a_rescue_is_not_taken_for_a_run_of_an_earlier_version(cluster, monkeypa
     rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=electorate_codec).registers)
     log = [entry_of(rescued["web"].tenure, 0, is_chosen=True)]
     monkeypatch.setattr(Session, "tenures", lambda *_, **__: log)
-    assert standby(cluster, "n2") is WaiterPresence.ABSENT
+    assert standby(cluster, "n2") == "absent"

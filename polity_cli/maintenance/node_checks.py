@@ -5,24 +5,24 @@ A drained voter counts as gone even while it answers, because it may be about to
 
 from collections.abc import Collection, Mapping
 
-from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of
-from polity_cli.consensus.drain_marks import drained_in
-from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.consensus.uses import Kind, uses_in
-from polity_cli.consensus.work_locks import lock_of
+from polity_cli.consensus.drain_marks import drained_in, roles_in
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.maintenance.refusals import refusal
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run.takeover import Lapses
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
-from polity_cli.wire.mirrors import has_only_copy
-from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
+from polity_cli.view.objections import Concern, objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.progress import ProgressState, progress_of_report
+from polity_cli.view.reader import read_view
+from polity_cli.view.view import View
+from polity_cli.wire.report import NodeReport, Phase, WorkReport
 
 # How far a drain has come, as its messages say after the node's name.
 NOT_DRAINED = "is not drained"
@@ -40,7 +40,16 @@ def check_dispensable(session: Session, node: str, state: str, more_hint: str = 
         )
 
 
-class Objections:
+def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure]) -> None:
+    """Raise Pinned if a seat is pinned to `node`."""
+    view = View(tenures)
+    for seat in roles_in(tenures):
+        if view.lock(seat).holder == node:
+            for objection in ruling(Operation.DRAIN, objections(view, seat)).refusals:
+                raise refusal(session, view, seat, objection)
+
+
+class NodeChecks:
     """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
 
     def __init__(self, node: str, lapses: Lapses) -> None:
@@ -53,16 +62,23 @@ class Objections:
 
     def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must not be marked as drained now."""
+        if obstacle := self._needed_for_quorum(session, tenures, NOT_DRAINED):
+            return obstacle
+        view = read_view(session, registers=tenures)
         return (
-            self._needed_for_quorum(session, tenures, NOT_DRAINED)
-            or self._needed_as_standby(session, tenures)
-            or self._needed_by_reports(session, tenures)
+            self._needed_as_standby(session, view)
+            or self._needed_for_mirror(view, NOT_DRAINED)
+            or self._service_not_up_elsewhere(view)
         )
 
     def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must stay up although it runs nothing. Raises StillWorking if that is final."""
         check_dispensable(session, self._node, MUST_STAY_UP)
-        return self._needed_for_quorum(session, tenures, MUST_STAY_UP) or self._has_become_only_copy(session)
+        if obstacle := self._needed_for_quorum(session, tenures, MUST_STAY_UP):
+            return obstacle
+        # A mirror may have become degraded during the drain.
+        view = read_view(session, [], target=self._node, registers=tenures)
+        return self._needed_for_mirror(view, MUST_STAY_UP)
 
     def _needed_for_quorum(
         self, session: Session, tenures: Mapping[str, Tenure], state: str
@@ -87,23 +103,21 @@ class Objections:
             hint="repair those voters first, or undrain them once their maintenance is over",
         )
 
-    def _needed_as_standby(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+    def _needed_as_standby(self, session: Session, view: View) -> Obstacle | None:
         """Object if a service is on the move, and may be on its way to this node.
 
         Else two drains could wait for each other, or this one could leave the service without any run.
         """
-        alive = {member.name for member in session.members() if member.status == MemberStatus.ALIVE}
-        if self._node not in alive:
+        if self._node not in view.alive:
             return None
-        drained = drained_in(tenures).keys() - {self._node}
-        for role, use in uses_in(tenures).items():
-            if use.kind is not Kind.SERVICE or tenures.get(role, VACANT).is_paused:
+        for role, use in view.uses.items():
+            if use.kind is not Kind.SERVICE or view.tenure(role).is_paused:
                 continue
-            if self._stands_by(session, role):
+            if self._node in view.places(role):
                 self._stood_by[role] = Deadline(REJOIN_S)
             for number in range(1, use.seats + 1):
                 seat = seat_name(role, number)
-                if why := self._move_of(session, role, seat, tenures.get(seat, VACANT), alive, drained):
+                if why := self._move_of(session, view, role, seat):
                     self._was_counted_on = True
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it stands by for {role}, which {why}",
@@ -111,23 +125,17 @@ class Objections:
                     )
         return None
 
-    def _move_of(
-        self,
-        session: Session,
-        role: str,
-        seat: str,
-        tenure: Tenure,
-        alive: Collection[str],
-        drained: Collection[str],
-    ) -> str:
+    def _move_of(self, session: Session, view: View, role: str, seat: str) -> str:
         """Return how a seat is on its way to this node, as the end of a sentence about it; or ""."""
+        tenure = view.tenure(seat)
+        drained = view.drained.keys() - {self._node}
         are_moves_expected = bool(drained) or self._was_counted_on
         if tenure.holder == self._node:
             is_starting = are_moves_expected and self._is_just_won(session, seat, tenure)
             return "is about to start here" if is_starting else ""
         if role not in self._stood_by or not self._stood_by[role].left_s():
             return ""
-        if tenure.holder in drained or (tenure.is_leased and tenure.holder not in alive):
+        if tenure.holder in drained or (tenure.is_leased and tenure.holder not in view.alive):
             return f"is leaving {tenure.holder}"
         return "has no holder" if are_moves_expected and tenure.is_vacant else ""
 
@@ -139,46 +147,28 @@ class Objections:
             return False
         return not self._lapses.has_lapsed(session, seat, tenure, soon())
 
-    def _stands_by(self, session: Session, role: str) -> bool:
-        queue = queue_of(session, role, deadline=Deadline(ANSWER_S))
-        return queue is not None and any(place.node == self._node for place in queue.places)
-
-    def _needed_by_reports(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        reports = read_reports(session, fresh_s=None)
-        own_report = reports.pop(self._node, NodeReport())
-        return self._needed_for_mirror(own_report, NOT_DRAINED) or self._service_not_up_elsewhere(
-            own_report, reports, tenures
-        )
-
-    def _has_become_only_copy(self, session: Session) -> Obstacle | None:
-        """Object if a mirror has broken during the drain."""
-        if self._node not in alive_nodes(session):
-            return None
-        reports = read_reports(session, [self._node], fresh_s=None)
-        return self._needed_for_mirror(reports.get(self._node, NodeReport()), MUST_STAY_UP)
-
-    def _needed_for_mirror(self, own_report: NodeReport, state: str) -> Obstacle | None:
-        """Object while the node has the only current copy, which even a standby may have."""
-        for work in own_report.work:
-            if has_only_copy(self._node, work):
-                return Obstacle(
-                    f"{self._node} {state}: it has the only current copy of the disk of {work.role}",
-                    hint="wait until the other half has caught up; `polity status` shows the progress",
-                )
+    def _needed_for_mirror(self, view: View, state: str) -> Obstacle | None:
+        """Object while the node has the only up-to-date copy of a disk, which even a standby may have."""
+        for work in view.reports.get(self._node, NodeReport()).work:
+            for objection in ruling(Operation.DRAIN, objections(view, work.role)).waits:
+                if objection.concern is Concern.ONLY_COPY and objection.node == self._node:
+                    return Obstacle(
+                        f"{self._node} {state}: it has the only current copy of the disk of {work.role}",
+                        hint="wait until the other replica is in sync; `polity status` shows the progress",
+                    )
         return None
 
-    def _service_not_up_elsewhere(
-        self, own_report: NodeReport, reports: Mapping[str, NodeReport], tenures: Mapping[str, Tenure]
-    ) -> Obstacle | None:
+    def _service_not_up_elsewhere(self, view: View) -> Obstacle | None:
         """Object while a service is not up on its holder: this node may be the only one that can start it."""
+        own_report = view.reports.get(self._node, NodeReport())
         fit_here = {work.role: work for work in own_report.work if _has_no_flaw(work)}
-        for node, report in reports.items():
+        for node, report in view.reports.items():
             for work in report.work:
-                if work.role not in fit_here:
+                if node == self._node or work.role not in fit_here:
                     continue
-                if tenures.get(lock_of(work.seat), VACANT).holder == self._node:
+                if view.lock(work.seat).holder == self._node:
                     continue  # the work may still be here, for which the evacuation has the better words
-                if state := _why_not_up(node, work, fit_here[work.role], tenures):
+                if state := _why_not_up(node, work, fit_here[work.role], view.registers):
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it stands by for {work.role}, which {state} on {node}",
                         hint=f"wait until {work.role} is up; `polity status` shows what it is waiting for",
@@ -197,7 +187,7 @@ def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
 def _has_no_flaw(work: WorkReport) -> bool:
     """Return whether the work could start here once its node is well.
 
-    Unlike `why_not_take_over`, this ignores a fault of the node, which may end before the service is up.
+    Unlike `standbys`, this ignores a fault of the node, which may end before the service is up.
     """
     return not (work.failure or work.why) and work.phase != Phase.STOPPED
 
@@ -208,7 +198,7 @@ def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[
         return "runs without its mount"
     if work.is_down:
         return "is stopped"
-    if work.phase == Phase.STARTING or (work.phase == Phase.UP and work.phase_s < STEADY_S):
+    if progress_of_report(node, work).state in (ProgressState.STARTING, ProgressState.UP):
         return "is starting"
     is_down = work.role in tenures and tenures[work.role].holder in (None, node)
     may_return = here.phase != Phase.UP and (work.is_running or here.is_running)

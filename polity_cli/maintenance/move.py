@@ -1,0 +1,31 @@
+"""The one operation that moves a service to a chosen node.
+
+It is a transfer whose tenure needs a lease, like that of a run. The standby on the target starts its own term
+and takes a lease. If it does not, for example because the node has died, the move expires and another standby
+takes over (`run/takeover.py`). That does not depend on the command that made the move, which may be gone.
+"""
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.operation import Outcome
+from polity_cli.system.clock import Deadline
+
+
+def move_service(
+    session: Session,
+    seat: str,
+    *,
+    to: str,
+    reason: str,
+    deadline: Deadline,
+    holder: str | None = None,
+    term: int | None = None,
+    retry: bool = False,
+) -> Outcome:
+    """Give a seat to the node `to`, for as long as that node may need to start the service.
+
+    `reason` must not be empty, because only the reason distinguishes a move from a failover in the role's
+    log. The guards, verdicts and exceptions are those of `Session.transfer`.
+    """
+    return session.transfer(
+        seat, to, holder=holder, term=term, leased=True, reason=reason, deadline=deadline, retry=retry
+    )

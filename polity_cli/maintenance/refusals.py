@@ -1,0 +1,42 @@
+"""Turns the objections of `view/objections.py` into the errors and warnings that commands report."""
+
+from polity_cli.client.drains import drained
+from polity_cli.client.session import Session
+from polity_cli.errors import BadInput, PolityError
+from polity_cli.hints import Hint
+from polity_cli.maintenance.patience import soon
+from polity_cli.run import pins
+from polity_cli.view.objections import Concern, Objection
+from polity_cli.view.view import View
+
+
+def refusal(session: Session, view: View, seat: str, objection: Objection) -> PolityError:
+    """Return the error for an objection that stops a command. Reading the reason of a pin costs a query."""
+    node = objection.node
+    if objection.concern is Concern.PINNED:
+        return pins.refusal(seat, pins.pin_in(session, seat, view.lock(seat), soon()) or pins.Pin(node))
+    if objection.concern is Concern.TARGET_DRAINED:
+        return drained(node)
+    if objection.concern is Concern.TARGET_ABSENT:
+        return BadInput(
+            f"{objection.text}, so nothing was transferred",
+            hint="choose a standby that `polity status` shows, or transfer the role anyway with "
+            + Hint("--force", for_library="force=True"),
+        )
+    return BadInput(
+        f"{objection.text}, so nothing was transferred: {objection.detail}",
+        hint=f"fix that on {node}, or choose a standby that `polity status` shows",
+    )
+
+
+def warning(objection: Objection) -> str:
+    """Return the warning for an objection that a command has overridden."""
+    if objection.concern is Concern.JOB_RUNNING:
+        return f"{objection.text}, and will be interrupted"
+    if objection.concern in (Concern.BLOCKED, Concern.ONLY_COPY):
+        return f"{objection.text}, so the service may not start elsewhere yet; see `polity status`"
+    if objection.concern is Concern.TARGET_UNFIT:
+        return f"{objection.text}: {objection.detail}"
+    if objection.concern is Concern.TARGET_ABSENT:
+        return f"{objection.text}, so it may not start there"
+    return objection.text

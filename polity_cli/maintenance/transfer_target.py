@@ -1,0 +1,74 @@
+"""Reads what a transfer needs to know about its target.
+
+Runs of earlier versions stand by without a place in the queue. So a missing place proves nothing unless the
+node's voter and the role's latest runs are of this version.
+"""
+
+from collections.abc import Sequence
+from itertools import zip_longest
+from time import sleep
+
+from polity_cli.client.reports import NOW_S
+from polity_cli.client.session import Session
+from polity_cli.client.waiters import is_queued
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.tenure import LEASED, PAUSED
+from polity_cli.errors import NoQuorum
+from polity_cli.run.reasons import is_requested_move
+from polity_cli.system.clock import Deadline
+from polity_cli.view.reader import read_queue_view, read_view
+from polity_cli.view.view import View
+
+STANDBY_WAIT_S = 3.0
+"""How long a run that was started just before the transfer may take to enter the queue."""
+_POLL_S = 0.25
+"""Each poll may be a query to all voters."""
+_ANSWER_S = 2.0
+"""Enough for a hook. Voters of earlier versions never answer, and the transfer waits meanwhile."""
+
+
+def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, wait_s: float) -> View:
+    """Return a view of a seat and of the target `node`. Raises NoQuorum, SerfError.
+
+    A standby that was started just before the transfer gets `wait_s` to join the queue.
+    """
+    if wait_s:
+        _await_place(session, seat, node, deadline.within(min(wait_s, deadline.left_s() / 2)))
+    return read_view(session, [seat], target=node, fresh_s=NOW_S, deadline=deadline)
+
+
+def _await_place(session: Session, seat: str, node: str, deadline: Deadline) -> None:
+    while deadline.left_s():
+        view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
+        if not view.queues or node in view.places(seat):
+            return
+        sleep(min(_POLL_S, deadline.left_s()))
+
+
+def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:
+    """Return whether a node that is not in the view's queue may stand by anyway. Raises SerfError."""
+    try:
+        for name in view.names_of(seat):
+            if is_queued(session, name, node, deadline.within(_ANSWER_S)) is not False:
+                return True
+        # A change of the voters that could not carry over all leases has dropped the places too.
+        if any(lease.older_s for lease in session.leases(seat, deadline=deadline)):
+            return True
+        log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
+    except NoQuorum:
+        return True
+    return _may_have_earlier_run(log, node)
+
+
+def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
+    """Whether a run of an earlier version may have held the role, and no run on `node` has held it since."""
+    for entry, before in zip_longest(log, log[1:]):
+        assert entry is not None
+        if entry.claim.startswith(LEASED):
+            if entry.holder == node and not is_requested_move(entry, before):
+                return False
+        elif entry.holder not in (None, PAUSED) and not entry.is_rescued:
+            is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
+            if not is_moved:
+                return True
+    return False

@@ -1,0 +1,152 @@
+"""Presents the fake's blocks as the queues, leases and reports from which a cluster view is read.
+
+Transfers, drains and pauses then run the same code in the fake as in a real cluster.
+"""
+
+from collections.abc import Collection, Iterator
+from itertools import count
+from time import time
+from types import SimpleNamespace
+from typing import Any, cast
+
+from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
+from polity_cli.consensus.tenure import LEASED, VACANT
+from polity_cli.consensus.uses import next_slot
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.testing.blocks import Blocks
+from polity_cli.testing.memory import FakeSession
+from polity_cli.transport.questions import Body
+from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
+
+_LEASE_S = 10
+"""Any positive time will do, because a lease in the fake lasts for as long as its block."""
+_place_times_s = count(_LEASE_S, _LEASE_S)
+"""A waiter in memory is always alive, so each read of its place shows a renewal."""
+
+
+class ObservingSession(FakeSession):
+    """A session of the fake that also answers questions about the blocks."""
+
+    def __init__(self, blocks: Blocks, node: str, stop: Stop) -> None:
+        super().__init__(blocks.voters, node, stop)
+        self._blocks = blocks
+        self.voters = cast(Any, _FakeBroadcaster(blocks))
+        self.records = cast(Any, SimpleNamespace(adopt=_ignore, follow=_ignore))
+        self.connections = cast(Any, SimpleNamespace(network=SimpleNamespace()))
+
+    def has_own_voter(self, deadline: Deadline) -> bool:
+        return False
+
+    def leases(self, role: str, *, deadline: Deadline) -> list[m.Lease]:
+        """Return the lease of the oldest running block, or else one that never proves a holder dead."""
+        log = self.tenures(role)
+        for lease in self._running_leases():
+            if lease.role == role:
+                return [_lease(lease.node, lease.term, _LEASE_S)]
+        last_term = max((entry.term for entry in log if entry.claim.startswith(LEASED)), default=0)
+        return [_lease(None, last_term, 0)]
+
+    def list_leases(self, deadline: Deadline) -> list[tuple[m.RunningLease, ...]]:
+        leases = self._running_leases()
+        for role in self.holders():
+            for place in _queue(self._blocks, role).places:
+                leases.append(m.RunningLease(place.name(role), place.node, place.ticket, 1000 * _LEASE_S))
+        return [tuple(leases)]
+
+    def ended(self, role: str, node: str, *, deadline: Deadline) -> int:
+        return 0  # A block that has ended has no lease left to ask about.
+
+    def place_leases(self, role: str, place: Place, *, deadline: Deadline) -> list[m.Lease]:
+        return [_lease(place.node, place.ticket, next(_place_times_s))]
+
+    def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
+        pass
+
+    def ask_agents(
+        self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
+    ) -> Iterator[tuple[str, Body]]:
+        """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
+        leases = self._running_leases()
+        for node in nodes:
+            work = tuple(
+                WorkReport(lease.role, phase=Phase.UP, phase_s=STEADY_S, seat=lease.role, term=lease.term)
+                for lease in leases
+                if lease.node == node
+            )
+            waits = tuple(
+                WorkReport(run.role, phase=Phase.STANDBY, seats=run.seats)
+                for run in list(self._blocks.waiting)
+                if run.node == node
+            )
+            yield node, NodeReport(clock_at=time(), work=work + waits).data()
+
+    def _running_leases(self) -> list[m.RunningLease]:
+        with self._blocks.voters.lock:
+            return [
+                m.RunningLease(run.held.job.role, run.node, run.held.tenure.term, 1000 * _LEASE_S)
+                for run in self._blocks.working
+                if run.held is not None
+            ]
+
+
+class _FakeBroadcaster:
+    """Answers the read-only questions that `client/` sends to all voters: roll calls, queues and lists."""
+
+    def __init__(self, blocks: Blocks) -> None:
+        self.rng = SystemRandomness()
+        self.electorate = blocks.voters.electorate
+        self.rollbacks = SimpleNamespace(found={})
+        self.clock = time
+        self.pace = Pace
+        self.start = self.check_polities = _ignore
+        self._blocks = blocks
+
+    def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
+        return frozenset(voter.voter for voter in voters)
+
+    def answers(self, query: m.Query, *limits: object) -> Iterator[tuple[str, m.Reply]]:
+        for voter in self.electorate.voters:
+            head = query.attempt, voter.voter, self.electorate.polity, self.electorate.epoch
+            if isinstance(query, m.AskQueue):
+                yield voter.node, m.Queue(*head, _queue(self._blocks, query.role))
+            elif isinstance(query, m.ListRegisters):
+                yield voter.node, m.RegisterList(*head, self._registers(), more=False)
+            elif isinstance(query, m.Fetch):
+                yield voter.node, m.Page(*head, b"", 0, 0, b"")
+
+    def drive(self, rules: object, first_step: Any, deadline: Deadline, **options: object) -> SimpleNamespace:
+        """Return the final state of a survey that all voters have answered."""
+        with self._blocks.voters.lock:
+            replies = [reply for _, reply in self.answers(first_step.send[0])]
+        return SimpleNamespace(
+            electorate=self.electorate, outcome=SimpleNamespace(is_quorum=True, answers=replies)
+        )
+
+    def _registers(self) -> tuple[tuple[str, m.Register], ...]:
+        in_force = VACANT._replace(slot=next_slot(VACANT))
+        records = {use.name(role): in_force for role, use in self._blocks.uses.items()}
+        tenures = self._blocks.voters.tenures | records
+        ballot = ZERO._replace(round=1)
+        return tuple(
+            (name, m.Register(ballot, ballot, tenures[name], ballot, tenures[name]))
+            for name in sorted(tenures, key=str.encode)
+        )
+
+
+def _queue(blocks: Blocks, role: str) -> RoleQueue:
+    places = (Place(node, 0, 2 * position, 0) for position, node in enumerate(blocks.waiters(role), 1))
+    return RoleQueue(places=tuple(places))
+
+
+def _lease(node: str | None, term: int, left_s: int) -> m.Lease:
+    return m.Lease(b"", b"", b"", 0, node, term, left_s, 0)
+
+
+def _ignore(*arguments: object) -> None:
+    pass
