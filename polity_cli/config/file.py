@@ -12,6 +12,7 @@ from typing import NamedTuple
 from polity_cli.config.paths import expand_home, is_in_use
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
+from polity_cli.hints import Hint
 from polity_cli.system.text import decoded
 
 _KEYS = ("rpc_addr", "rpc_auth_file", "rpc_user", "state_dir", "namespace", "log_level", "watchdog_device")
@@ -85,7 +86,10 @@ def _read_toml(path: str) -> dict[str, object]:
     except OSError as error:
         raise BadConfiguration(
             f"cannot read the configuration file {path}: {error.strerror}",
-            hint="check its permissions, or name another file with POLITY_CONFIG",
+            hint=Hint(
+                "check its permissions, or name another file with --config or POLITY_CONFIG",
+                for_library="check its permissions, or name another file with POLITY_CONFIG",
+            ),
         ) from error
     except UnicodeDecodeError as error:
         if not re.sub(rb"#[^\r\n]*", b"", error.object).strip():

@@ -30,7 +30,8 @@ def unwritable(path: str, error: OSError) -> BadConfiguration:
         hint = "free some space, but keep the ledger"
     else:
         hint = Hint(
-            "run the command as the owner of the folder, or name another with POLITY_STATE_DIR",
+            "run the command as the owner of the folder, or name another with "
+            "--state-dir or POLITY_STATE_DIR",
             for_library="run the program as the owner of the folder, or name another with state_dir=",
         )
     return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)

@@ -61,9 +61,11 @@ _BODY = ("members", "members-filtered", "stats", "get-coordinate", *_BODY_WITH_E
 _AUTH_ERRORS = ("Authentication required", "Invalid authentication token")
 _BARE_ERRORS = ("Authentication required", "Handshake required", "Unsupported command")
 _AUTH_HINT = (
-    "Serf refused the connection. Set SERF_RPC_AUTH to the value of rpc_auth in Serf's configuration, or put "
-    "that token into a file and name it as rpc_auth_file in polity.toml. A Serf agent without a token "
-    "refuses every token"
+    "Serf refused the connection. Set SERF_RPC_AUTH to its rpc_auth token, or put the token into a file and "
+    + Hint(
+        "name that with --rpc-auth-file or POLITY_RPC_AUTH_FILE", for_library="name it with rpc_auth_file="
+    )
+    + ". A Serf agent without a token refuses every token"
 )
 _ADDRESS_HINT = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
 _NOT_SERF_HINT = (
@@ -436,7 +438,7 @@ def _unreachable_hint(addr: str) -> str:
         return "7946 is usually Serf's gossip port; its RPC port is 7373"
     return (
         f"check that the agent runs: serf info -rpc-addr={shlex.quote(addr)}. If its RPC address is another "
-        "one, " + Hint("set SERF_RPC_ADDR", for_library="give rpc_addr= or set SERF_RPC_ADDR")
+        "one, " + Hint("set --rpc-addr or SERF_RPC_ADDR", for_library="give rpc_addr= or set SERF_RPC_ADDR")
     )
 
 

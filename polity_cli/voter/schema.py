@@ -238,7 +238,7 @@ def _enable_wal(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> Non
         raise LedgerError(
             f"the ledger {path} is on a file system that lacks the shared memory it needs",
             hint=Hint(
-                "keep it on a local disk: name another folder with POLITY_STATE_DIR",
+                "keep it on a local disk: name another folder with --state-dir or POLITY_STATE_DIR",
                 for_library="keep it on a local disk: "
                 "name another folder with state_dir= or POLITY_STATE_DIR",
             ),
@@ -338,7 +338,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
         return LedgerError(
             f"{where} cannot be opened for writing: {error}",
             hint=Hint(
-                "check the permissions of its folder, or name another with POLITY_STATE_DIR",
+                "check the permissions of its folder, or name another with --state-dir or POLITY_STATE_DIR",
                 for_library="check the permissions of its folder, "
                 "or name another with state_dir= or POLITY_STATE_DIR",
             ),

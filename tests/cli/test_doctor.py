@@ -43,7 +43,7 @@ def test_doctor_passes_a_healthy_node(nodes: DevCluster) -> None:
 def test_hints_name_the_namespace(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "doctor", "--namespace", "db", code=8)
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}
-    assert "`polity serf-config --namespace db`" in hints["tag"]
+    assert "`polity agent --vote --namespace db`" in hints["tag"]
     unfounded = ask(nodes["n1"], "found", "--namespace", "db", code=8)
     assert "`polity serf-config --namespace db`" in unfounded["hint"]
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.group import cli
 from polity_cli.cli.guesses import interpret
 from polity_cli.errors import BadInput
@@ -55,6 +56,13 @@ def test_another_guess_points_to_the_right_command(typed, suggested):
 def test_json_before_the_command_reaches_the_command():
     answer = answer_of(polity("--json", "elect", "--", "-role"))
     assert (answer["command"], answer["exit_code"]) == ("elect", 7)
+
+
+def test_a_hint_offers_an_option_only_if_the_command_has_it():
+    hint = "set --rpc-addr or SERF_RPC_ADDR"
+    for name, expected in (("status", hint), ("upgrade", "set SERF_RPC_ADDR")):
+        with cli.get_command(None, name).make_context(name, []):
+            assert with_same_location(hint) == expected
 
 
 def source_texts():

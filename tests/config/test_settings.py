@@ -143,7 +143,7 @@ def test_a_missing_file_is_an_error_if_it_was_named(tmp_path: Path, by_flag: boo
     path = str(tmp_path / "missing.toml")
     with pytest.raises(BadConfiguration, match="No such file") as caught:
         settings.load(config=path if by_flag else None, environ={} if by_flag else {"POLITY_CONFIG": path})
-    assert "POLITY_CONFIG" in caught.value.hint
+    assert "--config" in caught.value.hint
 
 
 def test_a_folder_instead_of_a_file_is_an_error(tmp_path: Path) -> None:

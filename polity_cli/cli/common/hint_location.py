@@ -20,13 +20,16 @@ _VARIABLES = {
 def with_same_location(hint: str) -> str:
     """Repeat options such as --rpc-addr in each command of a hint.
 
-    They are written as environment variables, because not every command has the options.
+    They are written as environment variables, because not every command has the options. For the same
+    reason, "--rpc-addr or SERF_RPC_ADDR" becomes just the variable for a command that lacks the option.
     """
     context = click.get_current_context(silent=True)
-    given = context.params if context is not None else {}
-    assignments = "".join(
-        f"{variable}={shell_line([expanded(given[option])])} "
-        for option, variable in _VARIABLES.items()
-        if given.get(option)
-    )
+    if context is None:
+        return hint
+    assignments = ""
+    for name, variable in _VARIABLES.items():
+        if name not in context.params:
+            hint = hint.replace(f"--{name.replace('_', '-')} or {variable}", variable)
+        elif value := context.params[name]:
+            assignments += f"{variable}={shell_line([expanded(value)])} "
     return _COMMAND_START.sub(lambda start: start[0] + assignments, hint)
