@@ -209,13 +209,7 @@ class Keeper:
     def _bring_up(self) -> None:
         # `up` and `adjust` do nothing while the link's address is missing, as without a carrier.
         self._register()
-        try:
-            self.administer("attach")
-        except Unfit:
-            # If the disk has grown since the last resize, its metadata must first move to the new end.
-            with suppress(Unfit):
-                self.administer("check-resize")
-            self.administer("attach")
+        self.administer("attach")
 
     def _register(self) -> None:
         """Create the resource if it is missing, and record which file drbdadm reads for its handlers."""
