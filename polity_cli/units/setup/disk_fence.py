@@ -9,13 +9,14 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
+from polity_cli.system.manual import manual_page
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.storage.registry import storage_of
 from polity_cli.units.tie import Line, Tie
 from polity_cli.wire.fence import Fence
 
-_BY_HAND = 'See "Freeing a disk" in the manual.'
+_BY_HAND = f'See "Freeing a disk" in {manual_page("disk-fence.md")}.'
 
 
 def admit(node: str, before: Definition, after: Definition) -> list[str]:

@@ -17,7 +17,7 @@ from polity_cli.units.members.mounts import point_of
 SYS = "/sys"
 ANSWER_S = 10.0
 """How long a program may wait for a disk."""
-OTHER_FENCES = "use --fence manual, or --fence watchdog on a machine that is never paused"
+OTHER_FENCES = "add the service with --fence manual, or with --fence watchdog if the machine is never paused"
 _VOLUME = re.compile(r"/dev/(?!mapper/)([^/]+)/[^/]+")
 _OF_A_LAYER = re.compile(r"/dev/([^/]+/|disk/by-(uuid/|label/|id/dm-))[^/]+")
 

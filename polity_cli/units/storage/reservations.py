@@ -21,12 +21,12 @@ from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.system.manual import manual_page
 from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.scsi import Conflict, Reservation, ScsiDisk
 
 _ROUNDS = 5
 """Each deposed node that wakes during a round may cost another."""
-FREEING_HINT = 'if no machine uses the disk any more, see "Freeing a disk" in the manual'
 
 
 class Taken(Unfit):
@@ -69,7 +69,8 @@ def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
     if found is not None and not key.shares_role(found):
         raise Taken(
             f"{disk.path} is reserved by another role or program, with the key {found.key:#x}",
-            hint=f"give each role a whole disk; {FREEING_HINT}",
+            hint="give each role a whole disk; if no machine uses the disk any more, "
+            f'see "Freeing a disk" in {manual_page("disk-fence.md")}',
         )
     return found
 
