@@ -10,6 +10,7 @@ from itertools import pairwise
 from math import inf
 from time import monotonic
 
+from polity_cli.client.ping import is_unreachable
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
@@ -129,7 +130,7 @@ class Arrival:
         if found.node != node or node not in view.alive:
             return unknown
         if node not in self.reporting:
-            return self._progress_by_lease(node)
+            return self._progress_by_lease(session, node)
         self._note_if_hanging(node, found)
         return found
 
@@ -141,12 +142,15 @@ class Arrival:
             self._hangs = True
             self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
 
-    def _progress_by_lease(self, node: str) -> ServiceProgress:
+    def _progress_by_lease(self, session: Session, node: str) -> ServiceProgress:
         """Treat the service on a node without reports as up since the node has had its lease."""
         self._leased_since_s = min(self._leased_since_s, monotonic())
-        return progress_of_report(
-            node, WorkReport(phase=Phase.UP, phase_s=monotonic() - self._leased_since_s)
-        )
+        assumed = WorkReport(phase=Phase.UP, phase_s=monotonic() - self._leased_since_s)
+        found = progress_of_report(node, assumed)
+        # A node that has just died also has a lease and sends no report.
+        if found.state is ProgressState.STABLE and is_unreachable(session, node, soon()):
+            return ServiceProgress(ProgressState.UNKNOWN)
+        return found
 
     def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Return `ends` by the role's log. A person's recall, or another drain, counts against no node."""

@@ -137,7 +137,7 @@ class OwnPlace:
             session.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
 
     def is_asked(self, queue: RoleQueue | None) -> bool:
-        """Whether a drain waits for a renewal as a sign of life (`maintenance/standbys.py`)."""
+        """Whether a drain waits for a renewal as a sign of life (`maintenance/confirmation.py`)."""
         return queue is not None and queue.question not in (0, self._answered)
 
     def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:

@@ -5,6 +5,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from tests.cluster.commands import OK, ask, founded
 from tests.cluster.runs import pid_in, running
+from tests.support.sessions import session_on
 
 
 @pytest.mark.release
@@ -25,7 +26,8 @@ def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(clust
                 lambda: ask(n3, "who", "web", *no_ledger).data["waiting"] == ["n2"], 20, "a voter's queue"
             )
             assert warnings() == []
-            assert ask(n1, "transfer", "web", "--to", "n3", "--force").code == OK
+            with session_on(n1) as session:
+                session.transfer("web", "n3")  # As forced by 0.3.0, whose transfers do not expire.
             found = wait_for(warnings, 30, "doctor to warn")
             assert found == ["n3 holds web (term 3), but no command runs: no run has started there"]
             assert 'polity_role_idle{holder="n3",role="web"} 1.0' in n1.polity("metrics").stdout

@@ -146,7 +146,9 @@ def test_a_job_runs_where_its_service_is_up_and_stops_when_that_leaves(site: Sit
 
     db1.do("(polity job run copy || echo exit $?) >/tmp/copy 2>&1 &")
     wait_for(lambda: "on db1" in db1.read("/tmp/copy"), 30, "the job to start")
-    db3.do("polity transfer db --to db2")
+    waited = db3.run("polity transfer db --to db2 --wait-for-jobs --timeout 2")
+    assert (waited.returncode, "db has not been transferred: the job copy" in waited.stderr) == (3, True)
+    assert "the job copy is running with db on db1" in db3.do("polity transfer db --to db2 2>&1")
     wait_for(lambda: "exit 123" in db1.read("/tmp/copy"), 30, "the job to be stopped")
     assert "db is no longer up on db1" in errors(db3, "copy")[0]
     wait_for(lambda: "on db2" in db2.run("polity job run copy").stdout, 30, "the job to run on db2")
