@@ -4,7 +4,6 @@ A URL is a secret, so no error quotes a value of this table.
 """
 
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 from polity_cli.config.duration import duration_setting
 from polity_cli.config.file import check_keys, locate, resolve_path, setting_error
@@ -35,6 +34,9 @@ class NotifySettings(NamedTuple):
 
 
 def is_url(text: str) -> bool:
+    """Return whether `text` is an HTTP or HTTPS URL with a server."""
+    from urllib.parse import urlsplit  # noqa: PLC0415 - slows the start of every command, and few need it
+
     try:
         parts = urlsplit(text)
         has_server = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

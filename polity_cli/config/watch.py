@@ -1,7 +1,6 @@
 """The settings of a watcher: the table [watch] in the configuration file, or options of `polity watch`."""
 
 from typing import NamedTuple
-from urllib.parse import urlsplit
 
 from polity_cli.config.duration import duration_setting
 from polity_cli.config.file import check_keys, locate, resolve_path, setting_error
@@ -27,6 +26,8 @@ _SECONDS = ("exec_timeout_s", "webhook_timeout_s", "every_s")
 
 def check_url(url: str) -> str:
     """Return a valid webhook URL unchanged. Raises BadInput."""
+    from urllib.parse import urlsplit  # noqa: PLC0415 - slows the start of every command, and few need it
+
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and (parts.port or 1) > 0

@@ -13,11 +13,11 @@ from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.consensus.uses import Kind
+from polity_cli.system.disks import HUNG_S
 from polity_cli.transport.questions import Body, Topic
 from polity_cli.version import __version__
 from polity_cli.wire.report import (
     CLEAR,
-    HUNG_S,
     MOST_WORK,
     REPORT,
     STEADY_S,

@@ -45,6 +45,7 @@ def test_an_election_imports_nothing_of_founding_changes_of_voters_or_services(n
         "failover.",
         "wire.report",
         "statistics",
+        "urllib",
         "asyncio",
         "ssl",
     )
