@@ -20,7 +20,7 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.library_words import library_words, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -292,7 +292,7 @@ class Polity:
         self,
         role: str,
         *,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        timeout_s: float | None = None,
         wait: bool = False,
         slot: str = "",
         reason: str = "",
@@ -310,7 +310,11 @@ class Polity:
         With `take_over`, replace a holder that has been gone from Serf for 5 seconds and whose agent does not
         answer, unless a lease, pin, pause or drain protects it. That holder may only be partitioned, so use
         `hold` for work that must never overlap. Raises BadInput if `slot` is given too.
+
+        The default `timeout_s` is 15, or 30 with `take_over`.
         """
+        if timeout_s is None:
+            timeout_s = TAKE_OVER_TIMEOUT_S if take_over else DEFAULT_TIMEOUT_S
         if take_over and slot:
             raise BadInput("an election cannot have both slot and take_over", hint="use hold(role, slot=...)")
         elect = partial(

@@ -15,12 +15,12 @@ from typing import Self
 from weakref import WeakSet
 
 from polity_cli.client.beats import BeatSender
-from polity_cli.client.blocked_hook import explain_blocked_hook
 from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.session import Session, save_end
+from polity_cli.client.silent_voter import explain_blocked_hook
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.places import Place

@@ -201,8 +201,8 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"run `polity agent{words}`, or configure serf with the output of `polity serf-config{words}`. "
-            "If the node shall vote no more, remove the tag from serf's configuration and restart serf"
+            f"start `polity agent --vote{words}`, or configure serf with the output of "
+            f"`polity serf-config{words}`. If the node should no longer vote, remove its voter tag"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"

@@ -195,6 +195,6 @@ def _release_if_drained(session: Session, role: str, won: Tenure, deadline: Dead
     except NoQuorum:
         pass  # reporting NoQuorum would suggest that nothing has changed
     raise OutcomeUnknown(
-        f"{session.node} took {role} over, but the voters stopped answering before they ruled out a drain",
-        hint="`polity status` shows the holder and any drained nodes",
+        f"{session.node} took {role} over, but could not confirm that it may keep the role",
+        hint="too few voters answered in time; repeat the election, unless this node is being drained",
     )

@@ -28,12 +28,17 @@ class VoterTagKeeper:
         self._wakeup = Wakeup()
 
     def ensure_tag(self, serf: SerfClient) -> None:
-        """Set the tag unless the node has it. Raises SerfError, and BadConfiguration if it does not fit."""
+        """Set the tag unless the node has it. Raises SerfError, and BadConfiguration."""
         if node_name(serf) != self._node:
             return  # the agent is about to restart under the new name
         for member in serf.members_filtered(name=re.escape(self._node)):
             if member.tags.get(self._namespace) == VOTER_TAG:
                 continue
+            if value := member.tags.get(self._namespace):
+                raise BadConfiguration(
+                    f"cannot mark {self._node} as a voter: it already has the tag {self._namespace}={value}",
+                    hint="remove that tag from Serf, or choose another namespace for polity",
+                )
             if excess := excess_bytes({**member.tags, self._namespace: VOTER_TAG}):
                 raise BadConfiguration(
                     f"cannot mark {self._node} as a voter: its Serf tags would exceed {MAX_TAG_BYTES} bytes",

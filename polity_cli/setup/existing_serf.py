@@ -65,8 +65,13 @@ class SerfAccess(NamedTuple):
             )
 
     def _differs_from(self, rpc_addr: str) -> bool:
-        """Compare only the ports, because one agent has several host names, such as localhost and 0.0.0.0."""
-        return self.rpc_addr is not None and parse_address(self.rpc_addr)[1] != parse_address(rpc_addr)[1]
+        """Return whether the operator named another agent. One agent can have several host names."""
+        if self.rpc_addr is None:
+            return False
+        host, port = parse_address(self.rpc_addr)
+        other_host, other_port = parse_address(rpc_addr)
+        is_same_host = host in (other_host, "localhost", "127.0.0.1") or process_at(self.rpc_addr) is not None
+        return port != other_port or not is_same_host
 
 
 def check_no_other_serf(rpc_addr: str, config_path: str) -> None:

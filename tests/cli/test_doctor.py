@@ -45,7 +45,7 @@ def test_hints_name_the_namespace(nodes: DevCluster) -> None:
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}
     assert "`polity agent --vote --namespace db`" in hints["tag"]
     unfounded = ask(nodes["n1"], "found", "--namespace", "db", code=8)
-    assert "`polity serf-config --namespace db`" in unfounded["hint"]
+    assert "`POLITY_NAMESPACE=db polity agent --vote`" in unfounded["hint"]
 
 
 def test_doctor_distinguishes_a_damaged_ledger_from_a_missing_one(nodes: DevCluster, tmp_path: Path) -> None:

@@ -26,9 +26,9 @@ def table(rolls, *rows):
 def test_a_founding_names_its_voters_and_how_many_may_fail():
     alone, three = (Electorate(b"\x01", 1, (roll,)) for roll in (roll_of("a"), roll_of("a", "b", "c")))
     rule = alone.current.rule
-    assert founded(alone) == f"polity 01 is founded: 1 voter (a), quorum 1 ({rule}); none may fail"
+    assert founded(alone) == f"cluster 01 is bootstrapped: 1 voter (a), quorum 1 ({rule}); none may fail"
     assert founded(three, is_new=False) == (
-        f"polity 01 was founded before: 3 voters (a, b, c), quorum 2 ({rule}); 1 may fail"
+        f"cluster 01 was already bootstrapped: 3 voters (a, b, c), quorum 2 ({rule}); 1 may fail"
     )
 
 

@@ -43,6 +43,7 @@ def test_a_harmless_guess_works(typed, meant):
         ("lock backup", "`polity run ROLE -- COMMAND`"),
         ("release primary", "`polity resign ROLE`"),
         ("move primary web2", "`polity transfer ROLE --to NODE`"),
+        ("status a --rpc-addr db1:8373", "`SERF_RPC_ADDR=db1:8373 polity who a`"),
         ("status a;b", "`polity who 'a;b'`"),
         ("elect report -- send -x $a", "`polity run report -- send -x '$a'`"),
     ],

@@ -92,7 +92,11 @@ def describe(answers: Iterable[Answer]) -> str:
 
 
 def founded(cluster: DevCluster, *options: str) -> DevCluster:
-    """Founds the polity with all nodes of the cluster, unless that has happened; returns the cluster."""
+    """Founds the polity with all nodes of the cluster, unless that has happened; returns the cluster.
+
+    Without options, a quorum is at least three votes, so each of three voters sees every decision.
+    """
+    options = options or ("--min-votes", "3")
     answer = ask(cluster.running[0], "found", "--expect", str(len(cluster.nodes)), *options)
     assert answer.code == OK, answer
     assert answer.data["population"] == len(cluster.nodes), answer

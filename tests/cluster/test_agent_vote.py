@@ -35,6 +35,8 @@ def test_the_errors_lead_a_single_machine_to_its_first_election(cluster):
         assert alone.code == UNFIT
         ok(ask(node, *suggested_command(alone)))
         assert node.polity("elect", "primary").stdout == "n1 holds primary (term 1)\n"
+        wait_for(lambda: "polity-direct" in tags_of(node), 30, "the agent to publish its port")
+    assert suggested_command(ask(node, "who", "primary", "--timeout", "1")) == ["agent", "--vote"]
 
 
 @pytest.mark.slow
@@ -69,6 +71,7 @@ def test_an_agent_that_cannot_vote_exits_and_leaves_no_tag(cluster):
     done = node.polity("agent", "--vote")
     assert done.returncode == UNFIT
     assert "shorten this node's other tags by 6 bytes" in done.stderr
+    assert "already has the tag long=x" in node.polity("agent", "--vote", "--namespace", "long").stderr
     with node.serf() as serf:
         serf.tags(delete=["long"])
     assert node.polity("agent", "--vote", "--state-dir", "/dev/null/state").returncode == UNFIT

@@ -12,7 +12,9 @@ from tests.cluster.commands import ask, ok
 def test_a_handler_that_blocks_the_hook_is_shown_a_fix_that_works(cluster, tmp_path):
     script, output, won = (tmp_path / name for name in ("handler", "output", "won"))
     handlers = ["query:polity=polity-hook", f"user:choose=sh {script}"]
-    (node,) = cluster(1, voters="hook", serf_config={"event_handlers": handlers}).nodes
+    (node,) = cluster(
+        1, voters="hook", serf_config={"event_handlers": handlers}, env={"HOME": str(tmp_path)}
+    ).nodes
     ok(ask(node, "found", "--expect", "1", "--timeout", "60"))
 
     def handle_event(text):

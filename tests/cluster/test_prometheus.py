@@ -29,7 +29,7 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
     if shutil.which("prometheus", path=ENV["PATH"]) is None:
         demand("there is no `prometheus` here; `scripts/setup --all` installs it")
     n1, *_ = nodes = cluster(3, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
-    assert n1.polity("found", "--expect", "3", "--wait").returncode == OK
+    assert n1.polity("found", "--min-votes", "3", "--wait").returncode == OK
     assert n1.polity("elect", "web").returncode == OK
     assert n1.polity("run", "backup", "--slot-id", "7", "--", "true").returncode == OK
     with session_on(n1) as session:

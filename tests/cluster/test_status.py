@@ -25,7 +25,7 @@ def test_a_service_that_crashed_everywhere_is_told_from_a_finished_job(cluster, 
     first, *others = nodes = cluster(3, voters=voters).nodes
     unfounded = run_on(first, "status")
     assert (unfounded.returncode, "polity found" in unfounded.stderr) == (8, True)
-    assert run_on(first, "found", "--expect", "3", "--wait").returncode == 0
+    assert run_on(first, "found", "--min-votes", "3", "--wait").returncode == 0
     assert run_on(first, "run", "hello", "--", "true").returncode == 0
     assert run_on(first, "run", "backup", "--slot", "0 3 1 1 *", "--", "true").returncode == 0
     well = {"hello": "vacant", "backup": "done"}

@@ -45,7 +45,7 @@ def test_a_run_in_another_container_of_the_node_is_noticed(networks: None, tmp_p
     started, elsewhere = tmp_path / "started", tmp_path / "elsewhere"
     with NetCluster(3) as cluster:
         n1, n2, _ = cluster.nodes
-        assert n1.polity("found", "--expect", "3", "--wait").returncode == OK
+        assert n1.polity("found", "--min-votes", "3", "--wait").returncode == OK
         with n1.popen("run", "job", "--", "/bin/sh", "-c", f"touch {started}; exec sleep 60"):
             wait_for(started.exists, 30, "the command to start")
             words = ("run", "job", "--state-dir", str(elsewhere), "--", "touch", str(elsewhere / "started"))
@@ -62,7 +62,7 @@ def test_two_containers_of_the_holder_do_not_run_at_once(networks: None, tmp_pat
     alone = ("flock", "--nonblock", "--conflict-exit-code", "99", str(tmp_path / "alone"), "sleep", "2")
     with NetCluster(3) as cluster:
         n1, n2, _ = cluster.nodes
-        assert n1.polity("found", "--expect", "3", "--wait").returncode == OK
+        assert n1.polity("found", "--min-votes", "3", "--wait").returncode == OK
         for _ in range(2):
             assert n1.polity("elect", "job").returncode == OK
             words = ("run", "job", "--wait", *bounds, "--state-dir")

@@ -26,7 +26,7 @@ def founded(electorate: Electorate, *, is_new: bool = True) -> str:
     roll = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (
-        f"polity {electorate.polity.hex()} {'is founded' if is_new else 'was founded before'}: "
+        f"cluster {electorate.polity.hex()} {'is' if is_new else 'was already'} bootstrapped: "
         f"{counted(roll.n, 'voter')} ({names}), quorum {roll.q} ({roll.rule}); "
         f"{roll.n - roll.q or 'none'} may fail"
     )

@@ -7,7 +7,7 @@ import click
 from polity_cli.config.paths import expanded
 from polity_cli.consensus.shell import shell_line
 
-_COMMAND_START = re.compile(r"(`|&& )(?=(?:polity|serf) [a-z])")
+_COMMAND_START = re.compile(r"(?:`|&& )(?=(polity|serf) [a-z])")
 _VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
     "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
@@ -26,10 +26,15 @@ def with_same_location(hint: str) -> str:
     context = click.get_current_context(silent=True)
     if context is None:
         return hint
-    assignments = ""
+    prefixes = {"polity": "", "serf": ""}
     for name, variable in _VARIABLES.items():
         if name not in context.params:
             hint = hint.replace(f"--{name.replace('_', '-')} or {variable}", variable)
         elif value := context.params[name]:
-            assignments += f"{variable}={shell_line([expanded(value)])} "
-    return _COMMAND_START.sub(lambda start: start[0] + assignments, hint)
+            word = shell_line([expanded(value)])
+            prefixes["polity"] += f"{variable}={word} "
+            if name == "rpc_addr":
+                prefixes["serf"] += f"{variable}={word} "
+            elif name == "rpc_auth_file":
+                prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{word}) "
+    return _COMMAND_START.sub(lambda start: start[0] + prefixes[start[1]], hint)

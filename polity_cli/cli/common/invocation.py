@@ -22,12 +22,12 @@ from polity_cli.cli.common.answer import Answer, failure, report
 from polity_cli.cli.common.interruption import Interrupted, Interruption
 from polity_cli.cli.common.options import Options
 from polity_cli.cli.common.progress import ProgressLine
-from polity_cli.client.blocked_hook import explain_blocked_hook
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
+from polity_cli.client.silent_voter import explain_blocked_hook, explain_stopped_agent
 from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.maintenance.patience import Patience
@@ -178,6 +178,8 @@ class Invocation:
         error = answer.error
         if error is not None and self._session is not None:
             explain_blocked_hook(self._session, error)
+            if not self.interruption.signal:
+                explain_stopped_agent(self._session, error)
         # A decided outcome keeps its own exit code, even after a signal.
         if self.interruption.signal and error is not None and _is_undecided(error):
             code = 128 + self.interruption.signal

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import say
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
 from polity_cli.config.paths import expanded
@@ -99,7 +100,9 @@ class Command(click.Command):
             given = [
                 ctx.params[str(param.name)] for param in self.params if isinstance(param, click.Argument)
             ]
-            raise self._explain_extra_arguments(*given, *extra)
+            error = self._explain_extra_arguments(*given, *extra)
+            error.hint = with_same_location(error.hint)  # the options are no longer known when it is printed
+            raise error
         return []
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -210,7 +213,8 @@ _LEDGER_OPTIONS = (
     click.option(
         "--state-dir",
         metavar="DIR",
-        help="The directory of this node's ledger [default: $POLITY_STATE_DIR, or /var/lib/polity for root].",
+        help="The directory of this node's ledger [default: $POLITY_STATE_DIR, or ~/.local/state/polity, "
+        "or /var/lib/polity for root].",
     ),
     click.option(
         "--namespace",
@@ -220,7 +224,8 @@ _LEDGER_OPTIONS = (
     click.option(
         "--config",
         metavar="FILE",
-        help="The configuration file [default: $POLITY_CONFIG, or /etc/polity/polity.toml].",
+        help="The configuration file [default: $POLITY_CONFIG, or /etc/polity/polity.toml, or "
+        "~/.config/polity/polity.toml].",
     ),
 )
 

@@ -110,6 +110,8 @@ def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answe
         f"{job.role} was not added, because systemd does not run this machine's services",
         hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
     )
+    if os.geteuid() != 0:
+        error.hint += ". To run the job as yourself, remove the user name and add the line with `crontab -e`"
     data = {"outcome": "no_systemd", **_facts(job, datetime.now(UTC)), "crontab": line}
     if dry_run:
         return Answer(data, line, note=error.hint)

@@ -14,6 +14,7 @@ from polity_cli.cli.roles.seats import OnSeats, as_json
 from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
+from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.errors import BadInput, Drained, LostElection, RoleTaken
@@ -39,7 +40,9 @@ def _explain_extra_arguments(role: str, *command: str) -> BadInput:
 )
 @click.argument("role")
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing for a win or a loss, only errors.")
-@click.option("--take-over", is_flag=True, help="Replace a holder whose node is gone.")
+@click.option(
+    "--take-over", is_flag=True, help="Replace a holder whose node is gone. The default --timeout is then 30."
+)
 @max_option
 @reason_option
 @with_options
@@ -58,6 +61,8 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     command must never overlap, use `polity run` instead, which stops the command before the role moves.
     """
     check_seats(role, seats)
+    if take_over and not options.has_timeout:
+        options = options._replace(timeout=TAKE_OVER_TIMEOUT_S)
     with open_invocation("elect", options) as invocation:
         answer = _elect(invocation, role, seats, reason, take_over=take_over)
         if not quiet:
