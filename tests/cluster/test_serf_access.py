@@ -27,7 +27,7 @@ def test_a_standby_reports_a_rejected_token_and_recovers_when_it_is_corrected(no
     token.write_text("wrong")
     with node.popen("run", "web", "--wait", "--rpc-auth-file", str(token), "--", "echo", "ran") as run:
         assert "Invalid authentication token" in run.stderr.readline()
-        assert "rpc_auth_file" in run.stderr.readline()
+        assert "--rpc-auth-file" in run.stderr.readline()
         (tmp_path / "new").write_text("secret")
         (tmp_path / "new").replace(token)
         assert run.stdout.readline() == "ran\n"
