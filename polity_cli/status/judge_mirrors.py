@@ -6,9 +6,10 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Mirror, Problem, Reported, RoleFacts, Service, ServiceState
 from polity_cli.system.clock import utc
+from polity_cli.system.manual import manual_page
 from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror, out_of_sync_warning
 
-_NEW_DISK = 'see "Replace a disk" in the manual. Never erase a disk that has the only current copy'
+_NEW_DISK = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only current copy'
 _WAIT = "keep both nodes up until that has finished"
 _WORDS: dict[str, tuple[str, str]] = {
     MirrorState.FROZEN: ("has frozen the writes on {node}", "restore the link, or that node's quorum"),
@@ -104,12 +105,13 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         text = f"the halves of the mirror of {role} have different names, so a stale copy could start"
         hint = "give DRBD's resource the same name on both nodes"
         return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, hint)
+    level = Level.ERROR if mirror.state == MirrorState.FROZEN else Level.WARNING
     if node := _unconfirmed_node(halves):
         text = (
             f"the mirror {mirror.resource} of {role} cannot fail over: the disk in {node} does not match "
             "the one recorded as having the latest data"
         )
-        return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
+        return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
     if mirror.state not in _WORDS:
         return _out_of_sync(role, mirror.resource, halves)
     words, hint = _WORDS[mirror.state]
@@ -120,7 +122,7 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         text += f". The only current copy is on {mirror.only_copy_on}"
     if mirror.since:
         text += f", since {mirror.since}"
-    level = Level.ERROR if mirror.state == MirrorState.FROZEN else Level.WARNING
+    hint = hint.format(recipe=manual_page("recipes/mirror.md"))
     return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, hint)
 
 

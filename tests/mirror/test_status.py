@@ -91,10 +91,10 @@ def test_out_of_sync_blocks_are_a_warning_and_leave_the_standby_eligible():
     assert not standby.mirror_obstacle
 
 
-def test_a_disk_that_does_not_match_the_mark_is_an_error_even_while_the_service_runs():
+def test_a_disk_that_does_not_match_the_mark_is_reported_even_while_the_service_runs():
     holder = report("up", ALONE._replace(is_primary=True), Current.UNCONFIRMED)
     (problem,) = judged(service(held("db1")), db1=holder).problems
-    assert problem.level == "error"
+    assert problem.level == "warning"
     assert "accept-loss web` on db1" in problem.hint
 
 

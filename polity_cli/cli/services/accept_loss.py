@@ -63,4 +63,6 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
             )
         loss.accept(session)
         text = f"{role} can start on {node}, without {loss.text}"
+        if loss.is_confirmation:
+            text = f"the disk in {node} is now recorded as having the latest data for {role}"
         return invocation.report(Answer({"outcome": "accepted", **data}, text))

@@ -45,8 +45,8 @@ class Keeper:
         self.view = MirrorView(resource.name, Half())
         self.repair_error = ""
         self.identity_error = ""
-        self._note = Note(resource.name, resource.minor, "", role)
         self.note_error = ""
+        self._note = Note(resource.name, resource.minor, "", role)
         self._has_been_up = False
         """Whether the resource has been up since the boot. The note is in /run, so it shows that too."""
         with suppress(Unfit):
@@ -154,7 +154,9 @@ class Keeper:
     def _is_repair_due(self) -> bool:
         half = self.view.half
         now_s = boottime_s()
-        if half.link is MirrorLink.STANDALONE and now_s < self._changed_s + _MANUAL_COMMAND_S:
+        may_be_discarding = half.link is MirrorLink.CONNECTING and self._may_discard
+        is_urgent = half.link is MirrorLink.DOWN or may_be_discarding
+        if not is_urgent and now_s < self._changed_s + _MANUAL_COMMAND_S:
             return False
         return not half.is_connected and now_s >= self._repaired_s + _DEGRADED_S
 

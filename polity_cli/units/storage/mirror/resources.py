@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
+from polity_cli.system.manual import manual_page
 from polity_cli.units.members.disks import SYSTEM_PATH
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import configuration, drbd, handler
@@ -21,7 +22,7 @@ _HANDLER_NAMES = (
     *("initial-split-brain", "split-brain", "before-resync-source", "before-resync-target"),
     "after-resync-target",
 )
-_OTHER_FENCES = "see the manual's recipe for a mirrored disk, or choose another fence"
+_OTHER_FENCES = f"see {manual_page('recipes/mirror.md')}, or choose another fence"
 
 
 class _Need(NamedTuple):
