@@ -107,6 +107,14 @@ def replace_disk(pair):
     return _with(pair, Side(Half(), has_all=False, stored=(INCONSISTENT, UNKNOWN)))
 
 
+def attach_empty_disk(pair):
+    """Give a new disk to a diskless node that is connected to a current copy."""
+    own, other, is_linked = pair
+    if not (own.stored and is_linked and other.half.is_up_to_date and other.has_all):
+        return None
+    return _with(pair, own.showing(disk=INCONSISTENT)._replace(stored=None, has_all=False, is_ahead=False))
+
+
 def forgive(pair):
     """Give up the writes that a copy lacks."""
     return Pair(pair.own._replace(has_all=True), pair.other._replace(has_all=True), pair.is_linked)
@@ -263,3 +271,16 @@ def demote(pair):
     if pair.own.stored and pair.own.half.link is MirrorLink.STANDALONE:  # DRBD shows that as Unconfigured
         return crash(pair)
     return None if pair.own.half.is_frozen else _with(pair, pair.own.showing(is_primary=False))
+
+
+def status_text(half):
+    """Return /proc/drbd for a node in this state."""
+    if half.link is MirrorLink.DOWN:
+        return " 0: cs:Unconfigured\n"
+    link = {MirrorLink.STANDALONE: "StandAlone", MirrorLink.CONNECTING: "WFConnection"}.get(
+        half.link, "Connected"
+    )
+    role = "Primary" if half.is_primary else "Secondary"
+    peer = "Primary" if half.is_peer_primary else "Secondary"
+    io = "s" if half.is_frozen else "r"
+    return f" 0: cs:{link} ro:{role}/{peer} ds:{half.disk}/{half.peer_disk} C {io}-----\n"

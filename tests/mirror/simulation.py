@@ -3,28 +3,35 @@
 R1  no stale copy confirms a write, and the only current copy is never overwritten
 R2  a half that the mark does not name resumes frozen writes only when their writer is dead, and NFS is closed
 R3  once all faults are over, the mirror is whole, and the mark says so
+R4  disk maintenance, reloads and failures to inspect the storage stop no service
+R5  on a drained node, a resource that was taken down stays down until the undrain or a reboot
 
-These take the place of G1 in `ties.py`, whose other claims hold too.
+These take the place of G1 in `ties.py`, whose other claims hold too. `--maintenance` draws work on the disks,
+and `--released` runs the mirror code of the release in `released.py`.
 """
 
 import sys
 from enum import Enum
 from functools import partial
+from pathlib import Path
 from random import Random
 
 from polity_cli.client.client import Client
+from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Unfit
+from polity_cli.maintenance.drain import undrain
 from polity_cli.system.clock import Deadline
 from polity_cli.units.setup.mirrors import find_loss
-from polity_cli.units.storage import registry
-from polity_cli.units.storage.mirror import drbd, handler, identity, nfs, resources
+from polity_cli.units.storage import devices, mirror, registry
+from polity_cli.units.storage.mirror import configuration, handler, identity, resources
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import MirrorLink
-from polity_cli.units.storage.mirror.storage import MirrorStorage
 from tests.judges.operation import Violation
 from tests.mirror import pair as kernel
+from tests.mirror.disks import MIB, NamedDisk
 from tests.mirror.pair import Pair
+from tests.mirror.released import released_mirror
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
@@ -33,7 +40,6 @@ from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import Mount
 
 _NODES = ("n0", "n1")
-_RESOURCE = Resource("r0", 0, {"disk": "/dev/sdb"}, is_simple=True)
 _TICK_S = 0.25
 _TIME_OUT_S = {True: 1.0, False: 6.0}
 """Until a primary, or else a secondary, notices that the link is gone."""
@@ -43,6 +49,7 @@ _RESYNC_S = 3.0
 class Fault(Enum):
     LINK = "the link of DRBD fails for so many seconds"
     LEAVE = "it disconnects in order"
+    DISCONNECT = "it disconnects by force"
     LAST_PACKET = "the link fails for so many seconds at the end of the next resync"
     DISK = "its disk fails until its next boot"
     NEW_DISK = "it gets an empty disk, while it is off"
@@ -51,43 +58,122 @@ class Fault(Enum):
     ACCEPT = "a user accepts the loss on it"
 
 
+class DiskWork(Enum):
+    REPLACE = "its disk is detached, and an empty one with another name is attached"
+    RENAME = "its disk gets another name"
+    GROW = "its disk is enlarged"
+    RESIZE = "DRBD moves the metadata to the end of its disk"
+    UNREADABLE = "polity cannot read its disk for so many seconds"
+    BAD_FILE = "drbdadm rejects the resource's file for so many seconds"
+    NO_LOOKUP = "systemd does not show the devices of its mounts for so many seconds"
+    NO_STATUS = "/proc/drbd cannot be read for so many seconds"
+    NO_NOTE = "/run is full for so many seconds"
+    UPGRADE = "it gets the current version, and its supervisor is reloaded"
+    DOWN = "a user runs `drbdadm down`"
+    DRAIN = "it is marked as drained"
+    UNDRAIN = "it is undrained"
+
+
+FAILOVER_TO_A_NEW_DISK = (
+    Incident(5.0, "n1", DiskWork.REPLACE, ("2",)),
+    Incident(18.0, "all", Fault.LINK, ("32",)),
+    Incident(18.0, "n0", Kind.PART, ("n0",)),
+    Incident(60.0, "all", Kind.CLEAR),
+)
+"""n1 works alone from about 28 s. DRBD's link is back at 50 s, before n0 has a quorum."""
+
+
 class Mirrored(Ties):
-    def __init__(self, script, schedule, folder):
+    """The nodes in `old_nodes` run the mirror code from `released.py` until they are upgraded."""
+
+    def __init__(self, script, schedule, folder, old_nodes=()):
         super().__init__(script, schedule, folder)
+        self._code = {node: released_mirror() if node in old_nodes else mirror for node in _NODES}
+        self.commands = []
         self.pair = Pair()
         self.writes = []
         self._net = self.environment.net
-        self._disk_ids = {"n0": "A" * 16, "n1": "B" * 16}
+        self.disks = {
+            node: NamedDisk(Path(folder) / f"disk-{node}", number)
+            for node, number in zip(_NODES, (0xA00, 0xB00), strict=True)
+        }
+        self._trouble_until_s = {}
         self._notes = {
-            node: handler.Note("r0", 0, self._disk_ids[node], ROLE, was_proven=True) for node in _NODES
+            node: handler.Note("r0", 0, self.disks[node].disk_id, ROLE, was_proven=True) for node in _NODES
         }
         self._handlers = []
         self._has_handlers = True
         self._paused = set()
+        self._taken_down = set()
         self._without_nfs = set()
         self._cut_until_s = 0.0
         self._cut_after_resync_s = 0.0
         self._busy_until_s = 0.0
         self._linked_s = 0.0
-        self._connected_s = 0.0
+        self.connected_s = 0.0
+        self._attached_s = 0.0
         self._later(_TICK_S, self._tick)
 
     def _set_up(self, patch):
         super()._set_up(patch)
-        patch.setattr(registry, "storage_of", lambda definition: MirrorStorage(definition, ["/dev/drbd0"]))
-        patch.setattr(MirrorStorage, "resource", lambda _: _RESOURCE)
-        patch.setattr(resources, "find", lambda _: _RESOURCE)
-        patch.setattr(resources, "flaws", lambda _: ())
-        patch.setattr(drbd, "observe", lambda _: self._half(current().node)._replace(was_proven=False))
-        patch.setattr(drbd, "has_primary", lambda: self._half(current().node).is_primary)
-        patch.setattr(identity, "disk_id", lambda _: self._disk_ids[current().node])
-        patch.setattr(drbd, "run", self._run_tool)
+        if not self._has_pins:
+            self._reporting.set_up(patch)
+        patch.setattr(registry, "storage_of", self._storage_of)
         is_in_use = Mount._is_in_use
         patch.setattr(Mount, "_is_in_use", lambda mount: is_in_use(mount) or self._is_frozen(mount))
-        patch.setattr(nfs, "_UNITS", frozenset(self.script.units))
-        patch.setattr(nfs, "close_sockets", lambda: self._without_nfs.add(current().node))
-        patch.setattr(handler.Note, "save", lambda note: self._notes.update({current().node: note}))
-        patch.setattr(handler.Note, "load", self._load_note)
+        patch.setattr(configuration, "is_fallback_registered", lambda _: False)
+        patch.setattr(handler.Note, "delete", lambda _: self._notes.pop(current().node, None))
+        patch.setattr(handler, "all_notes", self._all_notes)
+        patch.setattr(resources, "endpoints", lambda _: [])
+        patch.setattr(identity, "disk_id", partial(self._read_disk, patch, identity.disk_id))
+        patch.setattr(identity, "attached_disk", lambda _: str(self.disks[current().node].path))
+        for code in {mirror, *self._code.values()}:
+            patch.setattr(code.storage.MirrorStorage, "resource", lambda _: self._resource())
+            patch.setattr(code.resources, "find", lambda _: self._resource())
+            patch.setattr(code.resources, "flaws", lambda _: iter(()))
+            patch.setattr(code.drbd, "status", self._status)
+            patch.setattr(code.drbd, "run", self._run_tool)
+            patch.setattr(code.nfs, "_UNITS", frozenset(self.script.units))
+            patch.setattr(code.nfs, "close_sockets", lambda: self._without_nfs.add(current().node))
+            patch.setattr(code.handler.Note, "save", lambda note: self._save_note(note))
+            patch.setattr(code.handler.Note, "load", self._load_note)
+
+    def _start_agent(self, node):
+        self._helpers.append(self._reporting.start(node))
+
+    def _status(self):
+        if self._has_trouble(DiskWork.NO_STATUS):
+            raise Unfit("the state of DRBD cannot be read")
+        return kernel.status_text(self._half(current().node))
+
+    def _save_note(self, note):
+        if self._has_trouble(DiskWork.NO_NOTE):
+            raise OSError("No space left on device")
+        self._notes[current().node] = note
+
+    def _storage_of(self, definition):
+        if self._has_trouble(DiskWork.NO_LOOKUP):
+            raise Unfit("systemctl has timed out")
+        return self._code[current().node].storage.MirrorStorage(definition, ["/dev/drbd0"])
+
+    def _has_trouble(self, kind):
+        return self._net.now_s < self._trouble_until_s.get((current().node, kind), 0.0)
+
+    def _resource(self):
+        if self._has_trouble(DiskWork.BAD_FILE):
+            raise Unfit("r0.res: parse error")
+        return Resource("r0", 0, {"disk": str(self.disks[current().node].name)}, is_simple=True)
+
+    def _read_disk(self, patch, disk_id, resource):
+        if self._has_trouble(DiskWork.UNREADABLE):
+            raise OSError("Input/output error")
+        folder = str(self.disks[current().node].folder)
+        patch.setattr(devices, "SYS", folder)
+        patch.setattr(identity, "DRBD_STATE_FOLDER", folder)
+        return disk_id(resource)
+
+    def _all_notes(self):
+        return [note for node, note in self._notes.items() if node == current().node]
 
     def _load_note(self, resource):
         if current().node not in self._notes:
@@ -97,6 +183,12 @@ class Mirrored(Ties):
     def on_start(self, machine):
         self._without_nfs.discard(machine.node)
         self.starts.append((machine.node, self._net.now_s))
+
+    def on_stop(self, machine):
+        super().on_stop(machine)
+        kinds = {incident.kind for incident in self.script.incidents}
+        if kinds <= {*DiskWork, Care.RELOAD}:
+            self.accuse(f"R4: the service stops on {machine.node}")
 
     @property
     def marked(self):
@@ -134,7 +226,7 @@ class Mirrored(Ties):
         if self._paused or now_s < self._cut_until_s:
             self._do("n0", kernel.cut)
         elif self._do("n0", kernel.handshake):
-            self._connected_s = now_s
+            self.connected_s = now_s
         if self.pair.is_linked:
             self._linked_s = now_s
         for node in _NODES:
@@ -150,7 +242,7 @@ class Mirrored(Ties):
         if self._cut_after_resync_s and self._do(node, kernel.lose_last_packet):
             self._cut_until_s = now_s + self._cut_after_resync_s
             self._cut_after_resync_s = 0.0
-        if now_s >= self._connected_s + _RESYNC_S:
+        if now_s >= max(self.connected_s, self._attached_s) + _RESYNC_S:
             self._do(node, kernel.finish_resync)
         service = self._machines[node].services[-1]
         service.stop_s = 15.0 if self._half(node).is_frozen else self.script.habits.stop_s
@@ -158,15 +250,15 @@ class Mirrored(Ties):
             self.writes.append((node, now_s))
 
     def _call_handler(self, node):
-        connected_s = self._connected_s
+        connected_s = self.connected_s
 
         def answer():
-            if not self._has_handlers:
+            if not self._has_handlers or self._has_trouble(DiskWork.BAD_FILE):
                 return
             with Client(self.environment.settings(node)) as client:
-                refusal = handler.answer(client, self._notes[node])
+                refusal = self._code[node].handler.answer(client, self._notes[node])
             self.environment.say(refusal or "yes")
-            if not refusal and connected_s == self._connected_s:
+            if not refusal and connected_s == self.connected_s:
                 self._do(node, kernel.outdate_peer)
 
         process = Process(self._net, f"handler {len(self._handlers)} on {node}", node, answer)
@@ -177,6 +269,14 @@ class Mirrored(Ties):
     def _run_tool(self, program, verb, *words, **_):
         node = current().node
         current().sleep(0.01)
+        if program == "drbdadm" and self._has_trouble(DiskWork.BAD_FILE):
+            raise Unfit("r0.res: parse error")
+        if verb == "show":
+            return ""
+        if verb == "attach" and node in self._taken_down and self._is_drained(node):
+            self.accuse(f"R5: {node} attaches its disk while it is drained")
+        if verb == "attach":
+            self.disks[node].move_metadata()
         if verb == "primary" and kernel.asks_before_promotion(self._half(node)):
             process = self._call_handler(node)
             while not process.is_over:
@@ -196,7 +296,11 @@ class Mirrored(Ties):
         is_busy = verb == "secondary" and self._net.now_s < self._busy_until_s
         if is_busy or not self._do(node, steps[verb]):
             raise Unfit(f"DRBD refuses {verb}")
+        self.commands.append((node, " ".join((verb, *words)), self._net.now_s))
         return ""
+
+    def _is_drained(self, node):
+        return self._judge_of_takeovers.newest(mark_of(node)).holder == node
 
     def _can_confirm(self, node):
         machine = self._machines[node]
@@ -212,6 +316,7 @@ class Mirrored(Ties):
         match incident.kind:
             case Kind.CRASH if node in _NODES:
                 self._paused.discard(node)
+                self._taken_down.discard(node)
                 self._notes.pop(node, None)
                 self._do(node, kernel.crash)
                 for process in self._handlers:
@@ -225,12 +330,14 @@ class Mirrored(Ties):
                 self._cut_until_s = self._net.now_s + float(incident.to[0])
             case Fault.LEAVE:
                 self._do(node, kernel.leave)
+            case Fault.DISCONNECT:
+                self._do(node, kernel.disconnect)
             case Fault.LAST_PACKET:
                 self._cut_after_resync_s = float(incident.to[0])
             case Fault.DISK if self.pair.is_linked and self._half(node).is_in_sync:
                 self._do(node, kernel.fail_disk)
             case Fault.NEW_DISK:
-                self._disk_ids[node] = "C" * 16
+                self.disks[node].replace()
                 self._do(node, kernel.replace_disk)
             case Fault.BUSY:
                 self._busy_until_s = self._net.now_s + float(incident.to[0])
@@ -238,9 +345,48 @@ class Mirrored(Ties):
                 self._has_handlers = False
             case Fault.ACCEPT:
                 self._ask(node, self._accept)
+            case DiskWork():
+                self._maintain(node, incident)
+
+    def _maintain(self, node, incident):
+        disk = self.disks[node]
+        match incident.kind:
+            case DiskWork.REPLACE:
+                if self.pair.is_linked and self._half(node).is_in_sync and self.marked == "(both)":
+                    self._do(node, kernel.fail_disk)
+                    self._later(float(incident.to[0]), self._attach_new_disk, node)
+            case DiskWork.RENAME:
+                disk.rename()
+            case DiskWork.GROW:
+                disk.grow(disk.size + 16 * MIB)
+            case DiskWork.RESIZE:
+                disk.move_metadata()
+            case DiskWork.UPGRADE:
+                self._code[node] = mirror
+                self._apply_incident(Incident(0.0, node, Care.RELOAD, ("5",)))
+            case DiskWork.DOWN:
+                self._taken_down.add(node)
+                self._do(node, kernel.leave)
+                self._later(1.0, lambda _: self._do(node, kernel.crash))
+            case DiskWork.DRAIN:
+                self._ask(node, lambda session: session.elect(mark_of(node)))
+            case DiskWork.UNDRAIN:
+                self._ask("n2", lambda session: undrain(session, node, "", Deadline(5)))
+            case _:
+                self._trouble_until_s[node, incident.kind] = self._net.now_s + float(incident.to[0])
+
+    def _attach_new_disk(self, node):
+        if self.is_over or not self._seen_by(node).own.stored:  # a reboot has brought the old disk back
+            return
+        if self._do(node, kernel.attach_empty_disk):
+            self.disks[node].replace()
+            self.disks[node].rename()
+            self._attached_s = self._net.now_s
+        else:
+            self._later(1.0, self._attach_new_disk, node)
 
     def _accept(self, session):
-        if loss := find_loss(session, ROLE, _RESOURCE, Deadline(5)):
+        if loss := find_loss(session, ROLE, self._resource(), Deadline(5)):
             self.pair = kernel.forgive(self.pair)
             loss.accept(session)
 
@@ -256,11 +402,11 @@ class Mirrored(Ties):
             raise Violation("R3: the mirror does not heal")
 
 
-def play(incidents, seed=0):
+def play(incidents, seed=0, old_nodes=()):
     """Raises Violation."""
     script = Script(tuple(incidents), ("disk", "disk"), stops_s=(0.5,), lease_s=5, seed=seed)
     schedule = Schedule(seed, script.shape, (), script.incidents, False, None, script.has_direct_way, ())
-    return simulate(seed, schedule, partial(Mirrored, script))
+    return simulate(seed, schedule, partial(Mirrored, script, old_nodes=old_nodes))
 
 
 def draw(seed):
@@ -287,6 +433,43 @@ def draw(seed):
     return incidents
 
 
+def draw_maintenance(seed):
+    """Draw work on the disks, and reloads. Most schedules go on with an outage, and more of the same."""
+    rng = Random(seed)
+    incidents = _draw_disk_work(rng, 5.0, 20.0)
+    if rng.random() < 0.2:
+        return incidents
+    at_s = rng.uniform(20.0, 35.0)
+    node = rng.choice(("n0", "n0", "n1"))
+    # The two networks are repaired independently, so a node may reach its peer before it has a quorum.
+    incidents.append(Incident(at_s, "all", Fault.LINK, (str(rng.uniform(20.0, 35.0)),)))
+    incidents.append(Incident(at_s, node, Kind.PART, (node,)))
+    incidents.append(Incident(at_s + rng.uniform(15.0, 55.0), "all", Kind.CLEAR))
+    if rng.random() < 0.5:  # a package upgrade reloads all supervisors
+        reload_s = at_s + rng.uniform(5.0, 25.0)
+        incidents += [Incident(reload_s, each, Care.RELOAD, ("5",)) for each in _NODES]
+    if rng.random() < 0.4:
+        incidents.append(Incident(at_s + rng.uniform(0.0, 30.0), rng.choice(_NODES), Kind.CRASH, ("4",)))
+    return incidents + _draw_disk_work(rng, at_s, at_s + 30.0)
+
+
+def _draw_disk_work(rng, first_s, last_s):
+    choices = (
+        (DiskWork.REPLACE, ("0.1",)),
+        (DiskWork.REPLACE, ("2",)),
+        (DiskWork.RENAME, ()),
+        (DiskWork.GROW, ()),
+        (DiskWork.RESIZE, ()),
+        (DiskWork.UNREADABLE, ("6",)),
+        (DiskWork.BAD_FILE, ("6",)),
+        (Care.RELOAD, ("5",)),
+    )
+    chosen = rng.choices(choices, weights=(1, 2, 1, 2, 1, 1, 1, 5), k=rng.randrange(3, 7))
+    return [Incident(rng.uniform(first_s, last_s), rng.choice(_NODES), *work) for work in chosen]
+
+
 if __name__ == "__main__":
     chosen = int(sys.argv[1])
-    print(*play(draw(chosen), chosen).environment.lines, sep="\n")
+    incidents = draw_maintenance(chosen) if "--maintenance" in sys.argv else draw(chosen)
+    old_nodes = _NODES if "--released" in sys.argv else ()
+    print(*play(incidents, chosen, old_nodes).environment.lines, sep="\n")

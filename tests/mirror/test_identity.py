@@ -1,7 +1,5 @@
 """The identity of a disk, and the evidence that is required before a node discards its data."""
 
-import struct
-
 import pytest
 
 from polity_cli.consensus.tenure import Tenure, marked_claim
@@ -11,41 +9,9 @@ from polity_cli.units.storage.mirror.marks import Copy
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink, PeerCopy
 from polity_cli.wire.report import NodeReport, WorkReport
+from tests.mirror.disks import MIB, AttachedDisk
 
-MIB = 1 << 20
 RESOURCE = Resource("r0", 0, {"disk": "/dev/disk/by-id/removed"}, is_simple=True)
-
-
-class AttachedDisk:
-    """A sparse file with DRBD's superblocks, and the sysfs entries of a device that uses it."""
-
-    def __init__(self, folder):
-        self.folder = folder
-        self.path = folder / "disk"
-        self.path.touch()
-        self.sysfs = folder / "class/block/drbd0"
-        # sysfs writes the slashes in a device's name as exclamation marks.
-        self.link = self.sysfs / "slaves" / f"shm/../..{self.path}".replace("/", "!")
-        self.link.mkdir(parents=True)
-
-    def write_superblock(self, disk_bytes, number):
-        """Write the metadata for a disk of this size, and return the usable sectors."""
-        bitmap_sectors = (disk_bytes + 128 * MIB - 1) // (128 * MIB) * 8
-        sectors = disk_bytes // 512 - bitmap_sectors - 72
-        with self.path.open("r+b") as file:
-            file.seek(disk_bytes - 4096)
-            file.write(struct.pack(">Q32xQ12xI", sectors, number, 0x8374026C).ljust(4096, b"\0"))
-        return sectors
-
-    def use(self, disk_bytes, number):
-        (self.sysfs / "size").write_text(f"{self.write_superblock(disk_bytes, number)}\n")
-
-    def record_size(self, disk_bytes):
-        (self.folder / "drbd-minor-0.lkbd").write_text(f"{disk_bytes}\t/dev/vg/r0\n")
-
-    def grow(self, disk_bytes):
-        with self.path.open("r+b") as file:
-            file.truncate(disk_bytes)
 
 
 @pytest.fixture

@@ -200,11 +200,15 @@ class RandomRuns:
         return Finding(f"{self.most:,} schedules")
 
 
+@dataclass(frozen=True)
 class MirrorRuns(Runs):
-    """Simulates written incidents on a mirrored disk."""
+    """Simulates these incidents on a mirrored disk."""
+
+    seed: int = 0
+    old_nodes: tuple[str, ...] = ()
 
     def play(self) -> None:
-        mirror_simulation.play(self.schedule)
+        mirror_simulation.play(self.schedule, self.seed, self.old_nodes)
 
 
 @dataclass(frozen=True)

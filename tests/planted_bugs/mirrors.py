@@ -1,10 +1,14 @@
 """A bug for each trap of a mirrored disk."""
 
+from functools import cache
+
 from polity_cli.units.members.removal import Removal
-from polity_cli.units.storage.mirror import marks, nfs, rules
-from polity_cli.units.storage.mirror.rules import Current
+from polity_cli.units.storage.mirror import marks, nfs, peer, rules
+from polity_cli.units.storage.mirror.keeper import Keeper
+from polity_cli.units.storage.mirror.rules import Current, PeerCopy
+from polity_cli.units.storage.mirror.storage import MirrorStorage
 from tests.mirror import model, pair
-from tests.mirror.simulation import Fault
+from tests.mirror.simulation import FAILOVER_TO_A_NEW_DISK, DiskWork, Fault, draw_maintenance
 from tests.planted_bugs.checks import MirrorModel, MirrorRuns
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.plan import Incident, Kind
@@ -115,7 +119,7 @@ def a_forgotten_mark_counts_as_released(patch):
 
 @bug(MirrorModel(("cut",)))
 def any_secondary_discards_its_data(patch):
-    patch.setattr(rules, "must_discard", lambda current, half, peer: not half.is_primary)
+    patch.setattr(rules, "must_discard", lambda current, half, peer_copy: not half.is_primary)
 
 
 @bug(MirrorRuns(_ISOLATED, "R2"))
@@ -145,3 +149,76 @@ def a_new_disk_inherits_the_mark(patch):
     patch.setattr(
         marks.Mark, "seen_by", lambda mark, copy: shipped(mark, copy._replace(disk_id=mark.disk_id))
     )
+
+
+_RELOAD_WITH_A_NEW_DISK = (*FAILOVER_TO_A_NEW_DISK, Incident(33.0, "n1", Care.RELOAD, ("5",)))
+
+
+@bug(MirrorRuns(tuple(draw_maintenance(94)), "R1", seed=94), MirrorRuns(_RELOAD_WITH_A_NEW_DISK, "R1"))
+def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
+    """This is the data loss of version 0.3.0."""
+    seen_by = marks.Mark.seen_by
+
+    def seen_as_other(mark, copy):
+        current = seen_by(mark, copy)
+        return Current.OTHER if current is Current.UNCONFIRMED else current
+
+    patch.setattr(Keeper, "_read_disk_id", cache(Keeper._read_disk_id))
+    patch.setattr(marks.Mark, "seen_by", seen_as_other)
+    patch.setattr(peer, "copy_on", lambda *_: PeerCopy.CURRENT)
+
+
+@bug(
+    MirrorRuns(
+        (*_RELOAD_WITH_A_NEW_DISK, Incident(36.0, "all", Kind.CLEAR), Incident(70.0, "n1", Fault.ACCEPT)),
+        "R1",
+        old_nodes=("n1",),
+    )
+)
+def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
+    patch.setattr(rules, "must_keep_apart", lambda *_: False)
+
+
+@bug(
+    MirrorRuns(
+        (
+            *_RELOAD_WITH_A_NEW_DISK,
+            Incident(38.0, "n1", Fault.DISCONNECT),
+            Incident(45.0, "n1", DiskWork.UPGRADE),
+            Incident(70.0, "n1", Fault.ACCEPT),
+        ),
+        "R1",
+        old_nodes=("n1",),
+    )
+)
+def a_pending_discard_survives_the_upgrade(patch):
+    patch.setattr(Keeper, "disconnect", lambda _: None)
+
+
+@bug(
+    MirrorRuns(
+        (Incident(5.0, "n0", DiskWork.UNREADABLE, ("9",)), Incident(6.0, "n0", Care.RELOAD, ("5",))), "R4"
+    )
+)
+def a_failed_inspection_stops_the_service(patch):
+    shipped = MirrorStorage.check_holder
+
+    def check_holder(storage, access):
+        condition = shipped(storage, access)
+        return condition._replace(unfit=condition.flaws[0]) if condition.flaws else condition
+
+    patch.setattr(MirrorStorage, "check_holder", check_holder)
+
+
+@bug(
+    MirrorRuns(
+        (
+            Incident(5.0, "n1", DiskWork.DOWN),
+            Incident(3.0, "n1", DiskWork.DRAIN),
+            Incident(20.0, "n1", DiskWork.UNDRAIN),
+        ),
+        "R5",
+    )
+)
+def a_drained_node_brings_drbd_up_again(patch):
+    patch.setattr(Keeper, "_stays_down", lambda *_: False)

@@ -1,0 +1,32 @@
+"""Loads the mirror code of a release beside the current code, so that simulated nodes can run either."""
+
+import atexit
+import shutil
+import tempfile
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+
+from polity_cli.units import storage
+from tests.support.releases import exported
+
+RELEASE = "6dbe0d46"
+_CURRENT = "polity_cli.units.storage.mirror"
+_RELEASED = "polity_cli.units.storage.released_mirror"
+
+
+@cache
+def released_mirror():
+    """Return the release's `mirror` package. It uses the current versions of all other packages."""
+    folder = Path(tempfile.mkdtemp())
+    atexit.register(shutil.rmtree, folder)
+    package = folder / "released_mirror"
+    package.mkdir()
+    for path in exported(RELEASE, folder).glob("polity_cli/units/storage/mirror/*.py"):
+        (package / path.name).write_text(path.read_text().replace(_CURRENT, _RELEASED))
+    storage.__path__.append(str(folder))
+    try:
+        import_module(f"{_RELEASED}.storage")
+    finally:
+        storage.__path__.remove(str(folder))
+    return import_module(_RELEASED)
