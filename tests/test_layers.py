@@ -40,6 +40,7 @@ ROOMS = [
     "members",
     "fences",
     "job_lock",
+    "pending_change",
     "tie",
     "definition",
 ]

@@ -67,6 +67,11 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
     return outcome
 
 
+def retire(session: Session, role: str, deadline: Deadline) -> None:
+    """Retire only the record, so that the role no longer counts as a service or job. Raises PolityError."""
+    _toggle(session, _in_force(session, role, deadline), deadline)
+
+
 def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline) -> None:
     """Put each record in force or retire it, unless another node has just done so."""
     for name, tenure in records.items():

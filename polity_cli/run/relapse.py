@@ -23,6 +23,10 @@ _ENTRIES = 4 * _EVERYWHERE
 """Each run adds two entries to the log, and some runs end in other ways."""
 
 
+class RetryDelayed(Busy):
+    """The seat is vacant, but this node waits because the service has just failed."""
+
+
 def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
     """Return how long this node leaves a vacant seat alone, and why, or else None. Raises NoQuorum."""
     log = session.tenures(role, current=vacancy, limit=_ENTRIES, deadline=Deadline(job.query_timeout_s))
@@ -30,7 +34,7 @@ def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tupl
     if not left_s:
         return None
     why = f"its last runs were unhealthy, so the next one starts in {left_s:.0f} s"
-    return left_s, Busy(why, hint="`polity log` shows the causes")
+    return left_s, RetryDelayed(why, hint="`polity log` shows the causes")
 
 
 def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:

@@ -20,8 +20,8 @@ def test_the_result_comes_first_and_the_files_only_on_request(tmp_path, monkeypa
     monkeypatch.setattr(terminal, "write_answer", lambda text: lines.append(text) or True)
     monkeypatch.setattr(add.layout, "changing", nullcontext)
     monkeypatch.setattr(add.inspection, "check_systemd", Mock())
-    monkeypatch.setattr(add, "await_outcome", lambda *_, **__: (AddOutcome.STANDING_BY, RESULT))
-    for name in ("_checked_session", "_leave_disk_fence", "_warn", "install", "uninstall"):
+    monkeypatch.setattr(add.OutcomeWatcher, "wait", lambda *_, **__: (AddOutcome.STANDING_BY, RESULT))
+    for name in ("_checked_session", "_install", "_warn", "install", "uninstall"):
         monkeypatch.setattr(add, name, Mock())
     with paper_node(tmp_path) as node:
         code, _, _ = node.polity("service", "add", "web", *options)

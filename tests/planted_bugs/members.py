@@ -8,11 +8,12 @@ from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import deadlines, obedience
+from polity_cli.units.supervisor.rules import changes, deadlines, obedience
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.member_schedules import draw_backups
+from tests.simulation.runs.ties import draw_change
 
 
 @bug(RandomTies("M1"))
@@ -60,6 +61,16 @@ def a_start_under_a_pin_is_left_to_systemd(patch):
 @bug(RandomTies("M6", first=34))
 def a_stop_is_not_noted_for_the_next_program(patch):
     patch.setattr(Group, "note_stop", lambda *_: None)
+
+
+@bug(RandomTies("G5", most=12, draw=draw_change))
+def a_broken_added_unit_stops_the_group(patch):
+    patch.setattr(changes, "failure_to_roll_back", lambda *_: "")
+
+
+@bug(RandomTies("M6", most=12, draw=draw_change))
+def a_rollback_counts_as_a_stop_by_hand(patch):
+    patch.setattr(changes, "step_during_rollback", lambda progress, _: starts.StartStep(progress))
 
 
 @bug(RandomTies("G5", draw=draw_backups))

@@ -25,15 +25,27 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
+from polity_cli.config.settings import environment_warnings
 from polity_cli.errors import NoQuorum, NotFounded, SerfError
 from polity_cli.run.job import Job
-from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
+from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.setup import admission, disk_fence, health_trial, install, mirrors, rivals, uninstall
-from polity_cli.units.setup.outcome import AddOutcome, await_outcome
+from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.setup import (
+    admission,
+    disk_fence,
+    health_trial,
+    install,
+    mirrors,
+    renaming,
+    rivals,
+    rollback,
+    uninstall,
+)
+from polity_cli.units.setup.outcome import AddOutcome, OutcomeWatcher
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.plan import TiePlan, Way, plan_for
 from polity_cli.units.setup.stop_times import stop_times
@@ -53,7 +65,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
         3: "no: the line needs a restart, and the service is pinned",
-        8: "no systemd, not root, no usable fence, or a member does not start",
+        8: "no systemd, not root, no usable fence, or the service does not come up or stay up",
     },
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
@@ -71,7 +83,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     default=DEFAULT_TIMEOUT_S,
     show_default=True,
     callback=above_zero,
-    help="How long to wait for the voters, and for the start. A slower start goes on.",
+    help="How long to wait for the voters, and for the service to come up. A slower start continues.",
 )
 @dry_run_option
 @click.option("-v", "--verbose", is_flag=True, help="After the result, name the files that were written.")
@@ -105,6 +117,10 @@ def add(
     a change needs a restart, the command says so, also with --dry-run. Where the service is up, a new
     --health-cmd runs once, and the line is refused if it fails. So give a new check to the holder first.
 
+    The command succeeds when the service has been up for 5 seconds, or when this node is a standby. A service
+    that is still starting after --timeout is not an error. If a running service fails after a change to its
+    units, addresses or fence, polity restores the previous definition.
+
     A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
     hangs, or the end of what a Type=oneshot unit has started, except a container. Never use
     `systemctl freeze` on polity-service@NAME: that also freezes the command that kills the services.
@@ -133,6 +149,8 @@ def _carry_out(
         job = job._replace(role=definition.role)
         line = Line.for_add(own_program(), job, definition, lasting_location(invocation.options.location))
         _warn(definition, states, line.options)
+        for warning in environment_warnings(invocation.settings, "the service"):
+            terminal.say(f"warning: {warning}")
         session = _checked_session(invocation, tie, definition, is_optional=dry_run)
         if not dry_run:
             uninstall.settle(tie, definition)
@@ -158,15 +176,10 @@ def _carry_out(
             for effect in _effects(plan, tie, definition, "polity will"):
                 terminal.say(effect)
         known = rivals.members_so_far(tie)
-        before = tie.definition()
-        install.add(tie, definition, changes, plan)
-        mirrors.forget_former(before, definition)
-        if definition.fence != Fence.DISK:
-            _leave_disk_fence(line, definition, had_fence=before.fence == Fence.DISK)
-    deadline = Deadline(invocation.options.timeout)
-    outcome, text = await_outcome(
-        tie, definition, session.node, deadline, invocation.interruption, is_fresh=plan.starts_afresh
-    )
+        timeout_s = invocation.options.timeout
+        watcher = OutcomeWatcher(tie, definition, session.node, timeout_s, invocation.interruption)
+        change = _install(tie, line, definition, changes, plan)
+    outcome, text = watcher.wait(change)
     if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
@@ -184,9 +197,28 @@ def _carry_out(
     return Answer({"outcome": outcome, **data}, text, note=note)
 
 
-def _leave_disk_fence(line: Line, definition: Definition, *, had_fence: bool) -> None:
-    if news := disk_fence.leave(line, definition, had_fence=had_fence):
+def _install(
+    tie: Tie, line: Line, definition: Definition, files: FileChanges, plan: TiePlan
+) -> PendingChange | None:
+    """Put the definition in force, and release what only the previous one used.
+
+    Returns the change, if the supervisor may still roll it back. Raises PolityError.
+    """
+    before = tie.definition()
+    former_line = Line.of(tie.command())
+    change = rollback.prepare(tie, line, plan)
+    if change is None:
+        pending_change.delete(tie)
+    else:  # written first, so that an interrupted command leaves no new definition without it
+        files = files._replace(written={**pending_change.as_file(tie, change), **files.written})
+    install.add(tie, definition, files, plan)
+    mirrors.forget_former(before, definition)
+    had_fence = before.fence == Fence.DISK
+    if definition.fence != Fence.DISK and (news := disk_fence.leave(line, definition, had_fence=had_fence)):
         terminal.say(news)
+    if news := renaming.retire_former_role(former_line, line):
+        terminal.say(news)
+    return change
 
 
 def _warn(definition: Definition, states: dict[str, State], options: list[str]) -> None:

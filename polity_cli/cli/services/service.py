@@ -14,6 +14,7 @@ _FUNCTIONS = {
     "list": ("listing", "list_services"),
     "reload": ("reload", "reload_services"),
     "remove": ("remove", "remove"),
+    "roll-back": ("roll_back", "roll_back"),
     "supervise": ("supervise", "supervise"),
     "test-fence": ("test_fence", "try_fence"),
     "unblock": ("unblock", "unblock"),

@@ -31,17 +31,25 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.signals import STOP_SIGNALS
 
+PROBE_PREFIX = "probe:"
+"""Marks the result of a *probe*: an extra check that notices early when a starting service is ready."""
+PROBE_INTERVAL_S = 1.0
+_CANNOT_RUN = re.compile(r"the check ended with 12[67]\b")
+"""The shell's exit codes for a program that is not executable, or missing."""
 _LONG_FLAGS = {"--full": "f", "--exact": "x"}
 """The options of pgrep(1) that `finds_itself` knows."""
 
 
 class Checker:
-    """The runner's end of a checker. `results` is a descriptor to wait for. Raises OSError."""
+    """The runner's end of a checker. `results` is a descriptor to wait for. Raises OSError.
 
-    def __init__(self, check: HealthCheck, environment: Mapping[str, str]) -> None:
+    With `probes`, the check also runs between its regular times, until it has passed once.
+    """
+
+    def __init__(self, check: HealthCheck, environment: Mapping[str, str], *, probes: bool = False) -> None:
         self.results, theirs = os.pipe()
         try:
-            self.pid = fork(partial(_serve, check, environment, theirs), {theirs}, drop=self.results)
+            self.pid = fork(partial(_serve, check, environment, theirs, probes), {theirs}, drop=self.results)
         except OSError:
             os.close(self.results)
             raise
@@ -71,14 +79,30 @@ def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
     return answer.removesuffix("\n") if answer else "the checker was killed"
 
 
-def _serve(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
+def cannot_run(failure: str) -> bool:
+    """Return whether a check has failed because its program is missing or not executable."""
+    return bool(_CANNOT_RUN.match(failure))
+
+
+def _serve(
+    check: HealthCheck, environment: Mapping[str, str], results: int, probes: bool, mask: Mask
+) -> NoReturn:
     """Run the check at its interval until the runner is gone. This is the checker's process."""
     _prepare(environment, mask)
     runner = select.poll()
     runner.register(results, 0)  # a pipe without a reader reports an error
     with suppress(BrokenPipeError):
-        while not runner.poll(ceil(check.interval_s * 1000)):
-            _run_and_report(check, results)
+        due_s = boottime_s() + check.interval_s
+        pause_s = 0.0 if probes else check.interval_s
+        while not runner.poll(ceil(pause_s * 1000)):
+            is_probe = probes and boottime_s() < due_s
+            if _run_and_report(check, results, PROBE_PREFIX if is_probe else ""):
+                probes = False
+            if not is_probe:
+                due_s = boottime_s() + check.interval_s
+            pause_s = max(0.0, due_s - boottime_s())
+            if probes:
+                pause_s = min(pause_s, PROBE_INTERVAL_S)
     os._exit(0)
 
 
@@ -101,12 +125,14 @@ def _prepare(environment: Mapping[str, str], mask: Mask) -> None:
     _redirect(os.open(os.devnull, os.O_RDWR), 0, 1, 2)
 
 
-def _run_and_report(check: HealthCheck, results: int) -> None:
+def _run_and_report(check: HealthCheck, results: int, prefix: str = "") -> bool:
+    """Run the check, write its result, and return whether it has passed."""
     try:
         failure = _run(check, results)
     except OSError as error:
         failure = f"the check cannot be started: {error.strerror}"
-    os.write(results, f"{failure}\n".encode())
+    os.write(results, f"{prefix}{failure}\n".encode())
+    return not failure
 
 
 def _run(check: HealthCheck, results: int) -> str:

@@ -14,6 +14,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.systemd import LoadState, ServiceType, State, UnitFileState
 from polity_cli.system.unit_files import DROP_IN, read
+from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
@@ -85,6 +86,17 @@ def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> It
     yield from _flaws_of_supervisor(tie, definition)
     yield from fence_of(tie, definition).flaws()
     yield from _flaws_of_storage(definition)
+    yield from _failed_change(tie)
+
+
+def _failed_change(tie: Tie) -> Iterator[Flaw]:
+    """Report a change that failed when `polity service add` was no longer there to say so."""
+    change = pending_change.read(tie)
+    if change is None or not change.failure or os.path.exists(f"/proc/{change.add_pid}"):
+        return
+    result = "failed" if change.command == tie.command() else "was rolled back"
+    hint = "run `polity service add` again, with a corrected definition or with the previous one"
+    yield Flaw(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
 
 
 def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:

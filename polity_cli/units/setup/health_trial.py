@@ -1,12 +1,10 @@
 """Tries a new health check on the running work, before a supervisor would stop that work for it."""
 
-import re
-
 from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.process.checker import check_once
+from polity_cli.run.process.checker import cannot_run, check_once
 from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState
@@ -17,8 +15,6 @@ from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.tie import Line, Tie
 
 _DECISIVE_OPTIONS = ("health-cmd", "health-timeout")
-_CANNOT_RUN = re.compile(r"the check ended with 12[67]\b")
-"""The shell's exit codes for a program that is not executable, or missing."""
 _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
@@ -52,7 +48,7 @@ def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: TieP
     hint = "correct the check. It runs as root, in /, and with systemd's PATH instead of your environment"
     running = {member.partition("/")[0] for member in plan.running}
     missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
-    if missing and not _CANNOT_RUN.match(failure):
+    if missing and not cannot_run(failure):
         if plan.way is Way.ADOPT or job.health.start_period_s:
             return [f"{failure}. Unless it passes once {missing} is there, polity will stop the service"]
         hint += f". If it needs {missing}, first give this line without its health check"

@@ -26,6 +26,8 @@ def add(tie: Tie, definition: Definition, changes: FileChanges, plan: TiePlan) -
     undo = _undoing(changes)
     if plan.way is Way.ADOPT:
         _start_adopter(tie, definition, changes)
+        drop_ins = {path: text for path, text in changes.written.items() if path.endswith(".conf")}
+        changes = changes._replace(written=drop_ins)
     elif plan.way in (Way.RENEW, Way.START):
         _prepare_start(tie, definition)
     apply(changes)

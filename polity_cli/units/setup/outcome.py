@@ -1,22 +1,30 @@
-"""Waits for what becomes of a tie on this node, once `polity service add` has started its supervisor."""
+"""Waits for the result of `polity service add`, once the supervisor has the new definition.
+
+This asks the local supervisor and not the cluster, because a node without `polity agent` sends no report.
+"""
 
 from enum import StrEnum
+from time import monotonic
 from typing import NamedTuple
 
-from polity_cli.consensus.shell import shell_line
+from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.errors import Unfit
-from polity_cli.system import systemd
+from polity_cli.run.process.checker import cannot_run
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.system.systemd import ActiveState
+from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.addresses import Address
-from polity_cli.units.setup.supervisor_state import look_at
+from polity_cli.units.guards import layout
+from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.setup import reloading
+from polity_cli.units.setup.supervisor_state import SupervisorState, look_at
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.tie import Tie
+from polity_cli.view.progress import ProgressState
+from polity_cli.wire.report import STEADY_S
 
-_POLL_S = 0.1
-"""How often to look whether the node has won the role or stands by. Each poll costs a process."""
+_POLL_S = 0.2
+"""Each poll starts a `systemctl` process."""
 
 
 class AddOutcome(StrEnum):
@@ -30,53 +38,134 @@ class AddResult(NamedTuple):
     text: str
 
 
-def await_outcome(
-    tie: Tie, definition: Definition, node: str, deadline: Deadline, stop: Stop, *, is_fresh: bool = False
-) -> AddResult:
-    """Wait until the members run, or the node stands by. Raises Unfit if neither will happen.
+class OutcomeWatcher:
+    """Follows a service on this node. Create it before the change, because earlier failures do not count."""
 
-    If the supervisor `is_fresh`, each term that it has had was an attempt to carry out this command.
-    """
-    names = [tie.supervisor, *definition.units]
-    subject = f"the group {definition.text}" if len(definition.members) > 1 else definition.text
-    tied = f"{subject} is tied to {definition.role}"
-    journal = f"`journalctl {' '.join(f'-u {shell_line([name])}' for name in names)}`"
-    has_held = False
-    while True:
-        why = "is still starting"
-        if supervisor := look_at(tie):
-            record = supervisor.record
-            if supervisor.holds and _are_all_here(definition):
-                return AddResult(
-                    AddOutcome.RUNNING, f"{node} holds {definition.role}, and runs {definition.text}"
-                )
-            stands_by = record.mode is Mode.STANDING_BY and record.is_waiting
-            if stands_by and is_fresh and record.has_held:
-                has_held = True  # between two polls
-            if (has_held and not supervisor.holds) or not supervisor.is_active:
-                raise Unfit(f"{tied}, but does not start", hint=f"{journal} says why")
-            if stands_by:
-                return AddResult(AddOutcome.STANDING_BY, f"{node} is {record.text}")
-            if record.mode is Mode.STOPPED and definition.services:
-                start = shell_line(["systemctl", "start", definition.services[-1]])
-                return AddResult(
-                    AddOutcome.WAITING, f"{tied}, but was stopped on {node}. To stand by, run `{start}`"
-                )
-            if record.mode is Mode.UNFIT:
-                hint = "the node stands by as soon as that is corrected"
-                raise Unfit(f"{tied}, but {node} {record.text}", hint=hint)
-            if record.text and not supervisor.holds:
-                why = f"does not run yet; polity says: {record.text}"
-            if record.left and not record.is_unchecked:  # a first poll may only be slow
-                break
-            has_held = supervisor.holds
-        if not deadline.left_s() or stop.wait(_POLL_S):
-            break
-    return AddResult(AddOutcome.WAITING, f"{tied}, and {why}. {journal} shows the progress")
+    def __init__(self, tie: Tie, definition: Definition, node: str, timeout_s: float, stop: Stop) -> None:
+        self._tie = tie
+        self._definition = definition
+        self._role = definition.role
+        self._node = node
+        self._timeout_s = timeout_s
+        self._stop = stop
+        self._began_s = monotonic()
+        units = " ".join(f"-u {shell_line([unit])}" for unit in (tie.supervisor, *definition.units))
+        self._journal = f"`journalctl {units}`"
 
+    def wait(self, change: PendingChange | None = None) -> AddResult:
+        """Wait until the service is stable, this node is a standby, or the timeout is over.
 
-def _are_all_here(definition: Definition) -> bool:
-    units = systemd.show(definition.units, ["ActiveState"]) if definition.units else []
-    if any(unit["ActiveState"] != ActiveState.ACTIVE for unit in units):
-        return False
-    return all(Address(text).present() for text in definition.addresses)
+        A service that has come up by then is still watched until it is stable, and a rollback of `change`
+        until it is done. Raises Unfit if the service has failed, or cannot start without an operator.
+        """
+        start_deadline = Deadline(self._timeout_s)
+        stable_deadline = Deadline(self._timeout_s + STEADY_S)
+        rollback_deadline = Deadline(self._timeout_s + reloading.LIMIT_S)
+        while True:
+            supervisor = look_at(self._tie)
+            if change is not None:  # second, so that a restored service is never taken for the changed one
+                self._check_not_rolled_back(change)
+            deadline = start_deadline
+            if supervisor is not None and supervisor.record.is_rolling_back:
+                deadline = rollback_deadline
+            elif supervisor is not None:
+                if result := self._final_result(supervisor):
+                    return result
+                if supervisor.progress().is_up:
+                    deadline = stable_deadline
+            if not deadline.left_s() or self._stop.wait(_POLL_S):
+                return self._result_at_timeout(supervisor)
+
+    def _final_result(self, supervisor: SupervisorState) -> AddResult | None:
+        record = supervisor.record
+        if record.has_pending_change:
+            return None
+        self._check_can_start(supervisor)
+        if supervisor.progress().state is ProgressState.STABLE:
+            text = f"{self._node} holds {self._role}, and runs {self._definition.text}"
+            return AddResult(AddOutcome.RUNNING, text)
+        if record.mode is Mode.STANDING_BY and record.is_waiting and not record.awaits_retry:
+            return AddResult(AddOutcome.STANDING_BY, f"{self._node} is {record.text}")
+        return None
+
+    def _check_can_start(self, supervisor: SupervisorState) -> None:
+        """Raise Unfit if waiting longer would not help."""
+        record = supervisor.record
+        node = self._node
+        if not supervisor.is_active:
+            raise self._error(f"its supervisor does not start on {node}", f"see {self._journal}")
+        if record.failed_s > self._began_s:
+            hint = f"polity keeps trying. For the cause, see {self._journal}"
+            raise self._error(f"the service does not start on {node}: {record.failure}", hint)
+        if cannot_run(record.why_not_up):
+            hint = "correct --health-cmd and run this command again, or polity will stop the service"
+            raise self._error(f"its health check cannot be run: {record.why_not_up}", hint)
+        if record.mode is Mode.STOPPED:
+            restart = shell_line(["systemctl", "restart", self._tie.supervisor])
+            hint = f"to make {node} a standby again, run `{restart}`"
+            raise self._error(f"the service was stopped by hand on {node}", hint)
+        if record.mode is Mode.PINNED and record.is_down:
+            hint = f"when the maintenance is over, run `polity unpin {shell_word(self._role)}`"
+            raise self._error(f"{record.why_not_up}, and polity starts nothing while it is pinned", hint)
+        if record.mode is Mode.UNFIT:
+            raise self._error(f"{node} {record.text}", "the node stands by as soon as that is corrected")
+        if record.left and not record.is_unchecked:  # a first check may only be slow
+            raise self._error(f"the service is blocked on {node}: {record.left}", f"see {self._journal}")
+
+    def _result_at_timeout(self, supervisor: SupervisorState | None) -> AddResult:
+        if supervisor is None:
+            text = f"{self._role} is still starting on {self._node}"
+            return AddResult(AddOutcome.WAITING, f"{text}. {self._journal} shows the progress")
+        record = supervisor.record
+        if record.is_rolling_back:
+            raise self._error("the change failed, and its rollback has not finished", f"see {self._journal}")
+        if record.awaits_retry:
+            hint = f"polity tries again within a minute. See `polity log {shell_word(self._role)}`"
+            raise self._error("the service is down, because its last starts failed", hint)
+        if not supervisor.holds:
+            text = f"{self._role} does not run yet on {self._node}: {record.text}"
+        else:
+            text = f"{self._role} is still starting on {self._node}"
+            if record.why_not_up:
+                text += f": {record.why_not_up}"
+        if record.has_pending_change:
+            text += ". If it fails to start, polity rolls this change back"
+        return AddResult(AddOutcome.WAITING, f"{text}. {self._journal} shows the progress")
+
+    def _check_not_rolled_back(self, change: PendingChange) -> None:
+        """If a rollback has begun, wait for it and raise Unfit with its result."""
+        stored = pending_change.read(self._tie)
+        if not (stored and stored.failure) and self._tie.command() == change.command:
+            return
+        with layout.changing(reloading.LIMIT_S):  # the rollback holds this lock until it is done
+            stored = pending_change.read(self._tie)
+            if stored is None or not stored.failure:
+                text = f"the definition of {self._role} was saved, but has been changed again meanwhile"
+                raise Unfit(text, hint="see `polity service list`")
+            pending_change.delete(self._tie)
+        if stored.rollback_error:
+            raise self._error(
+                f"the change failed: {stored.failure}. It could not be rolled back: {stored.rollback_error}",
+                "run `polity service add` with a definition that works",
+            )
+        raise Unfit(
+            f"the change to {self._role} was rolled back: {stored.failure}. {self._state_after(stored)}",
+            hint=f"fix the cause, and run this command again. See {self._journal}",
+        )
+
+    def _state_after(self, change: PendingChange) -> str:
+        """Wait for the restored service, and return a sentence about it."""
+        if not change.previous_command:
+            return f"polity left {', '.join(change.running)} running, and does not manage it"
+        deadline = Deadline(self._timeout_s)
+        while True:
+            supervisor = look_at(self._tie)
+            if supervisor is not None and supervisor.progress().is_up:
+                return f"{self._role} is up on {self._node} with its previous definition"
+            if supervisor is not None and supervisor.record.is_waiting and not supervisor.record.awaits_retry:
+                return f"{self._node} is now {supervisor.record.text}"
+            if not deadline.left_s() or self._stop.wait(_POLL_S):
+                return f"{self._role} has its previous definition, but is not up on {self._node} yet"
+
+    def _error(self, problem: str, hint: str) -> Unfit:
+        return Unfit(f"the definition of {self._role} was saved, but {problem}", hint=hint)

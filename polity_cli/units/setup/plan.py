@@ -38,13 +38,6 @@ class TiePlan(NamedTuple):
             return bool(self.cause)
         return bool(self.running) and self.way not in (Way.KEEP, Way.ADOPT)
 
-    @property
-    def starts_afresh(self) -> bool:
-        """Whether the supervisor's program is new and inherits no role, so that all its terms are new."""
-        if self.way is Way.RELOAD:
-            return not self.holds
-        return self.way is not Way.KEEP
-
 
 def plan_for(
     tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]

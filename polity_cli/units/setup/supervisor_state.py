@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from time import sleep
+from time import monotonic, sleep
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -16,12 +16,16 @@ from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S
-from polity_cli.system.systemd import State, SubState, is_down
+from polity_cli.system.systemd import ActiveState, State, SubState, is_down
 from polity_cli.system.unit_files import read
+from polity_cli.units.members.addresses import Address
+from polity_cli.units.members.states import time_of
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.tie import Line, Tie
+from polity_cli.view.progress import ProgressState, ServiceProgress, progress_of_report
+from polity_cli.wire.report import Phase, WorkReport
 
 _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
 _START_S = 60.0
@@ -64,6 +68,28 @@ class SupervisorState(NamedTuple):
     def left(self) -> str:
         """What the supervisor cannot end, or could not before its own end; or ""."""
         return self.record.left
+
+    def progress(self) -> ServiceProgress:
+        """Return the state of the service on this node, by the rules of the cluster view. Raises Unfit."""
+        if not self.holds:
+            return ServiceProgress(ProgressState.STOPPED)
+        up_since_s = self._up_since_s()
+        if up_since_s is None:
+            work = WorkReport(phase=Phase.STARTING, is_down=self.record.is_down)
+        else:
+            work = WorkReport(phase=Phase.UP, phase_s=monotonic() - up_since_s)
+        return progress_of_report("this node", work)
+
+    def _up_since_s(self) -> float | None:
+        if self.record.phase:
+            return self.record.up_since_s or None
+        # The record of an earlier version has no phase, so only systemd can tell.
+        units = systemd.show(self.line.units, ["ActiveState", "ActiveEnterTimestampMonotonic"])
+        if any(unit["ActiveState"] != ActiveState.ACTIVE for unit in units):
+            return None
+        if not all(Address(text).present() for text in self.line.values("ip")):
+            return None
+        return max((time_of(unit, "ActiveEnter") for unit in units), default=0.0)
 
     def check_unblocked(self) -> None:
         if self.is_active and self.left:

@@ -116,7 +116,7 @@ def remove(target: Target, *, keeps_running: bool) -> None:
     tie = target.tie
     has_file = os.path.exists(tie.supervisor_file)
     if keeps_running:
-        _let_go(tie)
+        let_go(tie)
     elif has_file:
         stopping.stop_supervisor(tie, reasons.REMOVED)
     if has_file:
@@ -126,7 +126,8 @@ def remove(target: Target, *, keeps_running: bool) -> None:
         raise blocked_error(left)
 
 
-def _let_go(tie: Tie) -> None:
+def let_go(tie: Tie) -> None:
+    """Have the supervisor release its role, and leave the service running. Raises PolityError."""
     if not state_of(tie).is_active and not layout.drop_ins_of(tie):
         return
     try:

@@ -7,18 +7,21 @@ from math import inf
 from time import monotonic
 
 from polity_cli.run.holder import Holder
-from polity_cli.run.process.checker import Checker
+from polity_cli.run.process.checker import PROBE_INTERVAL_S, PROBE_PREFIX, Checker
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Checking
+from polity_cli.units.supervisor.rules.facts import CheckFacts
 
 
 class Checks:
     def __init__(self, node: NodeParts) -> None:
         self.passed_s = -inf
         """See `Readiness`."""
+        self.facts = CheckFacts()
         self._node = node
+        self._has_probed = False
         self._checker: Checker | None = None
         self._changed_s: float | None = None
         self._uncounted: list[list[str] | None] = []
@@ -30,13 +33,32 @@ class Checks:
             self._changed_s = wanted.changed_s
             age_s = monotonic() - wanted.changed_s
             holder.restart_checks(boottime_s() - age_s, is_up=wanted.has_passed)
-            if self._node.job.health is not None:
-                self._checker = Checker(self._node.job.health, environment)
         elif wanted.may_count and self._uncounted:
-            holder.on_checks(self._uncounted.pop(), boottime_s())
-            if holder.has_come_up:
+            self._count(self._uncounted.pop(), holder)
+            if holder.has_come_up or self.facts.is_passing:
                 self.passed_s = wanted.changed_s
             self._node.waker.wake()
+        health = self._node.job.health
+        if health is None:
+            return
+        if wanted.probes and not self._has_probed and health.interval_s > PROBE_INTERVAL_S:
+            self._has_probed = True
+            self._close_checker()
+        if self._checker is None:
+            self._checker = Checker(health, environment, probes=self._has_probed)
+
+    def _count(self, results: list[str] | None, holder: Holder) -> None:
+        """Note all results, but keep probes from the holder: they use up no retry and no start period."""
+        if results is None:
+            holder.on_checks(None, boottime_s())
+            return
+        for result in results:
+            if not result.startswith(PROBE_PREFIX):
+                holder.on_checks([result], boottime_s())
+            if failure := result.removeprefix(PROBE_PREFIX):
+                self.facts = CheckFacts(failures=self.facts.failures + 1, last_failure=failure)
+            else:
+                self.facts = CheckFacts(is_passing=True)
 
     def sleep_until(self, at_s: float) -> None:
         """Sleep until this time, a wake-up or the result of a check."""
@@ -50,7 +72,12 @@ class Checks:
 
     def close(self) -> None:
         self._changed_s = None
+        self._has_probed = False
+        self.facts = CheckFacts()
         self._uncounted.clear()
+        self._close_checker()
+
+    def _close_checker(self) -> None:
         if self._checker is not None:
             self._checker.close()
             run_in_thread("polity checker", partial(os.waitpid, self._checker.pid, 0))

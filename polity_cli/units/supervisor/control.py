@@ -9,6 +9,7 @@ there, and tells no more than `systemctl status` does.
 
 import os
 import socket
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -19,8 +20,11 @@ from polity_cli.errors import Unfit
 from polity_cli.run import reasons
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
 from polity_cli.system.unit_files import read
+from polity_cli.units import pending_change
+from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import Inheritance
 from polity_cli.units.supervisor.orders import LetGo, OrderInbox, Replace, StepDown
@@ -95,6 +99,27 @@ class Control:
             with suppress(OSError), socket.socket(fileno=self._inherited.caller) as caller:
                 caller.send(_OK.encode())
 
+    def own_change(self) -> PendingChange | None:
+        """Return the pending change that led to this supervisor's definition, if there is one."""
+        change = pending_change.read(self._tie)
+        if change is None or change.failure or not change.leads_to(self._line):
+            return None
+        return change
+
+    def keep_change(self) -> None:
+        """Make the pending change final, unless a later one has taken its place."""
+        if self.own_change() is not None:
+            pending_change.delete(self._tie)
+
+    def roll_back(self, failure: str) -> None:
+        """Run the rollback, and wait for it. If it succeeds, it replaces or stops this program."""
+        program = Line.of(self._tie.command()).program or self._line.program
+        command = [*program, "service", "roll-back", "--", self._tie.supervisor, failure.replace("\0", "")]
+        try:
+            subprocess.run(command, stdin=subprocess.DEVNULL)
+        except OSError as error:
+            logger.error("cannot start the rollback: %s", error)
+
     def _serve_record(self, listener: socket.socket) -> None:
         self._has_record.wait()
         while True:
@@ -138,9 +163,17 @@ class Control:
             lease_s=int(line.value("lease") or 0),
             seats=int(line.value("max") or 1),
             fence=line.value("fence"),
-            restart_cause=line_change.restart_cause(self._line, line),
+            restart_cause=self._restart_cause(line),
         )
         return self.orders.submit(order)
+
+    def _restart_cause(self, line: Line) -> str:
+        change = pending_change.read(self._tie)
+        is_rolling_back = self._record is not None and self._record.is_rolling_back
+        if is_rolling_back and change is not None and change.failure and line == change.previous_line:
+            # Without a restart, the rollback has already stopped the units that leave the group.
+            return "a failed change is rolled back" if change.restarts else ""
+        return line_change.restart_cause(self._line, line)
 
 
 def note_stop_cause(tie: Tie, cause: str) -> None:

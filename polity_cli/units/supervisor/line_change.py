@@ -26,6 +26,13 @@ def restart_cause(old: Line, new: Line) -> str:
     return ""
 
 
+def changes_resources(old: Line, new: Line) -> bool:
+    """Return whether the units, addresses or fence differ, so that the service may fail afterwards."""
+    if old.units != new.units or restart_cause(old, new):
+        return True
+    return any(old.values(name) != new.values(name) for name in ("ip", "interface"))
+
+
 def lost_seat(seat: int, new: Line) -> str:
     """Return why the holder of this seat must give it up, or ""."""
     return f"--max leaves no seat {seat}" if seat > int(new.value("max") or 1) else ""

@@ -15,6 +15,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.guards.upkeep import TieInspector
 from polity_cli.units.members.group import Group
+from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor.control import Control
 from polity_cli.wire.fence import Fence
 
@@ -38,6 +39,8 @@ class NodeParts(NamedTuple):
     """Asks the supervisor to end."""
     options: tuple[str, ...] = ()
     """The line in force, as the node's report has it."""
+    change: PendingChange | None = None
+    """The change that started this program, unless it is already final."""
 
     def in_background(self, name: str, work: Callable[[], T]) -> Future[T]:
         """Call `work` in a new thread, whose end wakes the loop."""

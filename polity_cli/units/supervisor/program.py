@@ -48,6 +48,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
         waker = Waker()
+        control = Control(tie, line, notify_socket, package)
         node = NodeParts(
             job=job,
             definition=definition,
@@ -56,11 +57,12 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             group=Group(tie, definition, waker.wake),
             upkeep=TieInspector(tie, definition),
             fences=fences_of(tie),
-            control=Control(tie, line, notify_socket, package),
+            control=control,
             waker=waker,
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
             options=described(line.shared_options()),
+            change=control.own_change(),
         )
         Supervisor(node).serve(package.inheritance if package else None, adopts=adopts)
 

@@ -183,8 +183,29 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
 def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
     mode = decision.state.mode
     seat = facts.role.lease.seat if facts.role.lease else 1
-    has_held = mode in _AT_WORK or (last is not None and last.has_held)
-    record = Record(mode, decision.showing.text, seat, facts.role.is_waiting, has_held=has_held)
+    showing = decision.showing
+    last = last or Record(mode)
+    record = Record(
+        mode,
+        showing.text,
+        seat,
+        facts.role.is_waiting,
+        has_held=mode in _AT_WORK or last.has_held,
+        failure=last.failure,
+        failed_s=last.failed_s,
+        awaits_retry=facts.role.awaits_retry,
+        has_pending_change=facts.change is not None,
+        is_rolling_back=bool(decision.rolls_back or (facts.change and facts.change.failure)),
+    )
+    if mode in _AT_WORK:
+        return record._replace(
+            phase=showing.phase or Phase.STARTING,
+            why_not_up=showing.why,
+            up_since_s=decision.state.readiness.up_since_s if showing.phase is Phase.UP else 0.0,
+            is_down=showing.is_down,
+        )
+    if last.mode in _AT_WORK and (failure := decision.state.stopping.ended.unhealthy):
+        record = record._replace(failure=failure, failed_s=facts.members.now_s)
     if mode is Mode.BLOCKED:
         return record._replace(left=facts.members.stop.left, is_unchecked=facts.members.stop.is_unchecked)
     return record

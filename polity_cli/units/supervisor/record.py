@@ -48,7 +48,21 @@ class Record(NamedTuple):
     is_unchecked: bool = False
     """Whether `left` only says that something does not answer."""
     has_held: bool = False
-    """Whether this program has ever been at work. A term can begin and end between two questions."""
+    """Whether this program has ever run the service. Only commands of earlier versions read this."""
+    phase: str = ""
+    """The `Phase` of the service while it is on this node. Earlier versions omit this and later fields."""
+    why_not_up: str = ""
+    up_since_s: float = 0.0
+    """Since when the service has been up, by `time.monotonic`; 0 while it is not."""
+    is_down: bool = False
+    """See `WorkReport.is_down`."""
+    failure: str = ""
+    failed_s: float = 0.0
+    """Why and when this program last stopped the service for a failure, by `time.monotonic`."""
+    awaits_retry: bool = False
+    """Whether the role is vacant, and this node only waits out the delay after a failed start."""
+    has_pending_change: bool = False
+    is_rolling_back: bool = False
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()

@@ -11,6 +11,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.relapse import RetryDelayed
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import showing_command
 from polity_cli.run.work import Ended
@@ -65,8 +66,13 @@ class RoleKeeper:
         if run is None:
             return OwnRoleFacts()
         if self.renewals is None:
-            is_waiting = bool(run.news and run.steps.why_waiting)
-            return OwnRoleFacts(news=run.news, is_waiting=is_waiting, has_won=run.steps.held is not None)
+            why = run.steps.why_waiting
+            return OwnRoleFacts(
+                news=run.news,
+                is_waiting=bool(run.news and why),
+                awaits_retry=isinstance(why, RetryDelayed),
+                has_won=run.steps.held is not None,
+            )
         self.renewals.step()
         log_notices(self.renewals.holder)
         return OwnRoleFacts(

@@ -17,6 +17,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.duty import Duty
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
+from polity_cli.units.supervisor.change_watcher import ChangeWatcher
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.custody import Custody
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
@@ -50,6 +51,7 @@ class Supervisor:
         self._role = RoleKeeper(node, partial(TieRun, node, self._reporter, self._custody))
         self._timers = TimerSetter(node, self._custody)
         self._checks = Checks(node)
+        self._change = ChangeWatcher(node)
         self._succession = Succession(node, self._role, self._custody, self._reporter)
         self._errands = Errands(node, self._task_of)
         self._adoption: Adoption | None = None
@@ -81,6 +83,7 @@ class Supervisor:
         self._act(decision)
         self._publisher.publish_findings(self._storage.condition())
         self._publisher.publish(decision, facts)
+        self._change.follow(decision)
         self._errands.keep(decision.errands)
         self._answer(decision)
         return decision
@@ -140,6 +143,8 @@ class Supervisor:
             trouble=trouble,
             adoption=self._adoption.facts(lock.lease) if self._adoption else None,
             pending=pending,
+            checks=self._checks.facts,
+            change=self._change.facts(),
         )
 
     def _trouble(self) -> Trouble | None:

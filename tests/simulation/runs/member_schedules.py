@@ -9,7 +9,7 @@ from random import Random
 from polity_cli.run.job import HealthCheck
 from polity_cli.units.definition import is_mount
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Backup, Deed
+from tests.simulation.runs.tied.deeds import Backup, Change, Deed
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import REQUIRED, Habits
 from tests.simulation.runs.ties import HARMLESS, HOLDER, Act, Care, Script, play
@@ -30,7 +30,7 @@ _WEIGHTS = {
     **dict.fromkeys((Care.PIN, Care.UNPIN, Deed.CRASH), 3),
     **dict.fromkeys((Deed.START, Deed.STOP, Deed.RESTART, Care.RELOAD), 4),
 }
-_WITHOUT_STOP = [kind for kind in HARMLESS if kind not in (Care.REFENCE, Backup.COLD)]
+_WITHOUT_STOP = [kind for kind in HARMLESS if kind not in (Care.REFENCE, Backup.COLD, Change.BROKEN)]
 _AT_THE_UNITS = (*_WITHOUT_STOP, Deed.STOP, Deed.CRASH, Deed.MOUNT, Deed.UMOUNT, Deed.STALL, Kind.RECALL)
 _CHECK = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
 

@@ -5,9 +5,9 @@ import pytest
 from polity_cli.system.log import logger
 from tests.simulation.runs.member_schedules import draw_backups, draw_members
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Deed, Removal
+from tests.simulation.runs.tied.deeds import Change, Deed, Removal
 from tests.simulation.runs.tied.units import REQUIRED, Habits
-from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, play
+from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, draw_change, play
 
 CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.RECALL)
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("60",))
@@ -149,6 +149,20 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 def test_random_cold_backups_break_no_promise(seed):
     lines = play(draw_backups(seed)).environment.lines
     assert any(line.endswith(".service is dead") for line in lines)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_random_rollbacks_break_no_promise(seed):
+    world = play(draw_change(seed))
+    if seed % 4 == 0:
+        assert (world.stops, world.replacements) == ([], 2)
+
+
+@pytest.mark.slow
+def test_a_rollback_that_hangs_only_delays_the_failover():
+    incidents = Incident(10.0, "n0", Change.BROKEN, ("inf",)), Incident(20.0, "n0", Act.FAIL)
+    assert play(Script(incidents, stops_s=(0.1,))).starts[-1][0] == "n1"
 
 
 @pytest.mark.parametrize(("at_s", "stops"), [(8.999, ["n0"]), (9.005, ["n0"]), (12.0, [])])

@@ -42,7 +42,7 @@ from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
 from tests.simulation.runs.tied import deeds, seams
-from tests.simulation.runs.tied.deeds import Backup, Deed, Removal
+from tests.simulation.runs.tied.deeds import Backup, Change, Deed, Removal
 from tests.simulation.runs.tied.machine import Machine
 from tests.simulation.runs.tied.units import Habits
 from tests.simulator.electorates import ROLE
@@ -87,7 +87,7 @@ class Care(Enum):
     REFENCE = "its supervisor gets a line with this fence"
 
 
-HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD)
+HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD, Change.BROKEN)
 """A schedule of these alone has no fault."""
 
 
@@ -199,7 +199,9 @@ class Ties(Simulation):
             self.accuse(f"G3: the work starts on {machine.node} during a pause")
 
     def on_start_by_supervisor(self, machine, unit):
-        if unit is not machine.members[-1] or any(type(it.kind) is Deed for it in self.script.incidents):
+        if unit is not machine.members[-1] or any(
+            type(it.kind) in (Deed, Change) for it in self.script.incidents
+        ):
             return
         unit.fails_to_start = self.is_damaged
         if self._has_disk_pin or self._stays_paused:
@@ -253,6 +255,8 @@ class Ties(Simulation):
                 machine.systemd.call_later(0, partial(deeds.do, machine, kind, *incident.to))
             case Backup() if was_up:
                 machine.systemd.call_later(0, partial(deeds.back_up, machine, kind, *incident.to))
+            case Change.BROKEN if was_up:
+                machine.systemd.call_later(0, partial(deeds.add_broken_unit, machine, *incident.to))
             case Removal.STEP_DOWN if was_up:
                 deeds.step_down(machine)
             case Act.DRAIN:
@@ -520,6 +524,23 @@ def draw_disk(seed):
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
         seed=seed,
         units=rng.choice((("data.mount", "db.service"), ("web.service", "data.mount", "db.service"))),
+    )
+
+
+def draw_change(seed):
+    """A broken unit is added to the running service. Three seeds of four add a fault during the rollback."""
+    rng = Random(seed)
+    rollback_s = rng.choice((0.5, 3.0, 12.0))
+    incidents = [Incident(10.0, HOLDER, Change.BROKEN, (str(rollback_s),))]
+    if seed % 4:
+        incidents += _fault(rng, rng.uniform(10.0, 18.0 + rollback_s))
+    return Script(
+        tuple(incidents),
+        fences=(rng.choice(("watchdog", "manual")),) * 2,
+        stops_s=(rng.choice((0.1, 2.0)),),
+        rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(3)),
+        seed=seed,
+        habits=Habits(rng.choice((0.01, 2.0))),
     )
 
 

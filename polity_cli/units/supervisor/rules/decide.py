@@ -4,7 +4,7 @@ from collections.abc import Callable
 from logging import DEBUG
 
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import ending, idle, obedience, working
+from polity_cli.units.supervisor.rules import changes, ending, idle, obedience, working
 from polity_cli.units.supervisor.rules.decision import Decision, Remark, RuleState, Transition
 from polity_cli.units.supervisor.rules.facts import Facts
 
@@ -34,4 +34,4 @@ def decide(state: RuleState, facts: Facts) -> Decision:
         remarks += [Remark(DEBUG, f"{facts.job.role}: {result.why}"), *result.remarks]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
     decision = result._replace(remarks=(*remarks, *result.remarks))
-    return obedience.answered_in_time(decision, facts)
+    return obedience.answered_in_time(changes.with_verdict(decision, facts), facts)

@@ -109,6 +109,8 @@ class Checking(NamedTuple):
     has_passed: bool
     may_count: bool
     """Whether a snapshot has shown that the failures so far belong to no later start."""
+    probes: bool = False
+    """Whether a passed check is awaited, so that extra checks should run ahead of the interval."""
 
 
 class Showing(NamedTuple):
@@ -147,6 +149,9 @@ class Decision(NamedTuple):
     remarks: tuple[Remark, ...] = ()
     wake_s: float = inf
     """When the decision changes without any event."""
+    rolls_back: str = ""
+    """The failure for which the pending change must be rolled back."""
+    keeps_change: bool = False
 
     def with_errand(self, errand: Errand) -> "Decision":
         return self._replace(errands=(*self.errands, errand))

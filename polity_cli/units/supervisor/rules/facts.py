@@ -40,6 +40,8 @@ class OwnRoleFacts(NamedTuple):
     """What the run that stands by has last said."""
     is_waiting: bool = False
     """Whether it knows why it does not get the role."""
+    awaits_retry: bool = False
+    """Whether the only reason is the delay after a failed start."""
     has_won: bool = False
     """Whether that run has the role. It may still wait for the lease of the earlier holder."""
     unhealthy: str = ""
@@ -93,6 +95,25 @@ class OrderFacts(NamedTuple):
     """Why it cannot be carried out with the role."""
 
 
+class CheckFacts(NamedTuple):
+    """The health checks and probes that this program has run since the latest start of a unit."""
+
+    is_passing: bool = False
+    failures: int = 0
+    """How many have failed in a row."""
+    last_failure: str = ""
+
+
+class ChangeFacts(NamedTuple):
+    """A pending change; see `PendingChange`."""
+
+    since_s: float
+    """When the change took effect or, after a `failure`, when its rollback began."""
+    added_units: tuple[str, ...]
+    must_stay_healthy: bool
+    failure: str = ""
+
+
 class Facts(NamedTuple):
     now_s: float
     job: Job
@@ -110,6 +131,8 @@ class Facts(NamedTuple):
     trouble: Trouble | None
     adoption: AdoptionFacts | None
     pending: OrderFacts | None
+    checks: CheckFacts
+    change: ChangeFacts | None
 
     @property
     def leases(self) -> tuple[LeaseFacts, LeaseFacts]:

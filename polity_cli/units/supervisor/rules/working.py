@@ -14,7 +14,7 @@ from polity_cli.units.members.judge import UnitEnding
 from polity_cli.units.members.starts import Stage, StartProgress, StartStep
 from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import deadlines, ending, obedience
+from polity_cli.units.supervisor.rules import changes, deadlines, ending, obedience
 from polity_cli.units.supervisor.rules.decision import (
     Checking,
     Decision,
@@ -55,11 +55,18 @@ def begin(state: RuleState, facts: Facts) -> Transition:
 def running(state: RuleState, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
     step = StartStep(state.progress)
-    if facts.members.snapshot is not None and facts.members.is_current:
+    is_rolling_back = changes.is_rolling_back(facts)
+    if facts.members.snapshot is not None and facts.members.is_current and not is_rolling_back:
         step = starts.next_step(state.progress, facts.members.snapshot, facts.members)
         state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.snapshot))
-    if transition := _loss_or_end(state, facts) or _failure(state, facts):
+    if rollback_cause := changes.failure_to_roll_back(facts, step):
+        step = changes.step_during_rollback(step.progress, facts)
+    if transition := _loss_or_end(state, facts):
         return transition
+    if facts.role.unhealthy and not rollback_cause:
+        return ending.fail(state, facts, facts.role.unhealthy)
+    if facts.trouble:
+        return ending.fail(state, facts, facts.trouble.why)
     if lock.tenure.is_pinned:
         why = "drops its deadline, because a quorum has shown the pin"
         remarks = (Remark(INFO, f"{role.name} is pinned"),)
@@ -72,6 +79,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
     decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
+    decision = decision._replace(rolls_back=rollback_cause)
     snapshot = facts.members.snapshot
     if snapshot is not None and starts.is_stopped_for_job(step.progress, snapshot):
         decision = decision._replace(
@@ -130,14 +138,6 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
     return None
 
 
-def _failure(state: RuleState, facts: Facts) -> Transition | None:
-    if facts.role.unhealthy:
-        return ending.fail(state, facts, facts.role.unhealthy)
-    if facts.trouble:
-        return ending.fail(state, facts, facts.trouble.why)
-    return None
-
-
 def _working(
     state: RuleState, facts: Facts, step: StartStep, timers: Timers, *, is_settled: bool
 ) -> Decision:
@@ -186,7 +186,11 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
 
 def _checking(readiness: Readiness, facts: Facts) -> Checking:
     may_count = facts.members.is_current or facts.members.is_silent
-    return Checking(readiness.changed_s, readiness.passed_s >= readiness.changed_s, may_count)
+    has_passed = readiness.passed_s >= readiness.changed_s
+    snapshot = facts.members.snapshot
+    is_all_started = snapshot is not None and not snapshot.why_not_up and facts.members.are_addresses_set
+    probes = is_all_started and (not has_passed or facts.change is not None)
+    return Checking(readiness.changed_s, has_passed, may_count, probes)
 
 
 def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Showing:
@@ -224,7 +228,7 @@ def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
     if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two snapshots
         return "a member was restarted"
     if state.mode is Mode.RUNNING and readiness.passed_s < readiness.changed_s:
-        return "no health check has passed since the latest start"
+        return facts.checks.last_failure or "no health check has passed since the latest start"
     return ""
 
 

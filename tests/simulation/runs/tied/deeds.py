@@ -7,7 +7,9 @@ from math import inf
 
 from polity_cli.errors import Unfit
 from polity_cli.units import job_lock
+from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
+from polity_cli.units.tie import Line
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import APPENDED
 
@@ -39,6 +41,10 @@ class Deed(Enum):
 class Backup(Enum):
     COLD = "a job of --with stops, and later starts,"
     BROKEN = "a job of --with stops, and ends without starting,"
+
+
+class Change(Enum):
+    BROKEN = "a user adds a service that cannot start, and the rollback takes these seconds:"
 
 
 class Removal(Enum):
@@ -94,6 +100,17 @@ def back_up(machine, backup, target):
     if backup is Backup.COLD:
         machine.systemd.call_later(_COPY_S, partial(do, machine, Deed.START, target))
     machine.systemd.call_later(_COPY_S + 0.001 if backup is Backup.COLD else 0.001, job.close)
+
+
+def add_broken_unit(machine, rollback_s):
+    if not machine.program.takes_orders:
+        return
+    previous = Line.for_add(["polity"], machine.job, machine.definition, {})
+    line = previous._replace(units=[*previous.units, APPENDED])
+    machine.change = PendingChange(line.command, previous.command, previous.units, restarts=False)
+    machine.rollback_s = float(rollback_s)
+    machine.systemd.units[APPENDED].fails_to_start = True
+    do(machine, Deed.APPEND)
 
 
 def step_down(machine):

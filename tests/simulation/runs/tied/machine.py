@@ -47,6 +47,9 @@ class Machine:
         self.job = Job(ROLE, (), bounds, wait=True, takes_over=True, unit="db.service", health=script.health)
         self.tie = _Tie("db.service")
         self.tie.runtime_folder = f"{world.environment.folder}/run-{node}/db"
+        self.change = None
+        """The `PendingChange` that the next program reads."""
+        self.rollback_s = 0.0
         self.is_tied = False
         self.has_work = False
         """Whether a member is here. A disk that a person has mounted on a standby does not count."""

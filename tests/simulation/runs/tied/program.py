@@ -135,7 +135,7 @@ class Program:
         environment = self._world.environment
         settings = environment.settings(machine.node)
         self.waker = Waker(environment.machines, self._net)
-        self._control = Control(self)
+        self._control = Control(self, machine)
         with suppress(PolityError), Client(settings) as client:
             node = NodeParts(
                 job=machine.job,
@@ -149,6 +149,7 @@ class Program:
                 waker=self.waker,
                 notify=self._notify,
                 ending=self.ending,
+                change=machine.change,
             )
             Supervisor(node).serve(inherited, adopts=adopts)
 

@@ -53,7 +53,7 @@ def _replace_system(patch, here):
     patch.setattr(processes, "describe", str)
     patch.setattr(Mount, "of", lambda unit: stand_ins.Mount(here(), unit))
     _replace_in_units(patch, AddressKeeper, stand_ins.AddressKeeper)
-    _replace_in_units(patch, Checker, lambda check, _: stand_ins.Checker(here(), check))
+    _replace_in_units(patch, Checker, lambda check, _, probes: stand_ins.Checker(here(), check))
 
 
 def _replace_outside_work(patch, environment, here):

@@ -1,7 +1,7 @@
 """The parts of a supervisor that need the kernel. Each class replaces the shipped one of its name."""
 
 from polity_cli.run import reasons
-from polity_cli.units.supervisor.orders import OrderInbox
+from polity_cli.units.supervisor.orders import OrderInbox, Replace
 from tests.simulation.runs.process import current
 
 
@@ -27,15 +27,33 @@ class AddressKeeper:
 class Control:
     start = publish = _do_nothing
 
-    def __init__(self, program):
+    def __init__(self, program, machine):
         self.orders = OrderInbox()
         self._program = program
+        self._machine = machine
 
     def execute(self, order, inheritance, report):
         self._program.execute(order, inheritance)
 
     def announce(self):
         self._program.on_answer()
+
+    def keep_change(self):
+        self._machine.change = None
+
+    def roll_back(self, failure):
+        """Stop the added unit and restore the definition, in the order of `units/setup/rollback.py`."""
+        machine = self._machine
+        change = machine.change
+        machine.change = None
+        current().sleep(machine.rollback_s)
+        machine.systemd.run("systemctl", "stop", "--", *change.added_units)
+        current().sleep(0.5)
+        machine.stored_units = tuple(change.previous_line.units)
+        machine.write_units()
+        lease_s = machine.job.bounds.lease_s
+        machine.judge.on_reload(lease_s)
+        self.orders.submit(Replace(("polity",), 1.2, lease_s, fence=machine.fence))
 
     def stop_cause(self):
         return reasons.SHUTDOWN

@@ -1,0 +1,88 @@
+"""The record of a change to a running service that has not yet been seen to work.
+
+`polity service add` writes the record before it changes the definition. The supervisor deletes it once the
+service is stable. If the service fails first, the supervisor runs `setup/rollback.py`, which restores the
+previous definition and stores the result here. The record is in /run, so a reboot makes a change final.
+"""
+
+import json
+import os
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.system import unit_files
+from polity_cli.units.tie import Line, Tie
+
+
+class PendingChange(NamedTuple):
+    """A new definition, and what is needed to undo it."""
+
+    command: list[str]
+    """The supervisor's new command."""
+    previous_command: list[str]
+    """Empty for an adoption, where polity did not manage the service before."""
+    running: list[str]
+    """The units and addresses that were already running before the change."""
+    restarts: bool
+    """Whether the change restarts the service. Its rollback then does so too."""
+    add_pid: int = 0
+    """The process of `polity service add`, which reports a failure if it is still waiting."""
+    failure: str = ""
+    """Why the change failed. This is set when the rollback begins."""
+    rollback_error: str = ""
+    """Why the rollback has not been completed."""
+
+    @property
+    def line(self) -> Line:
+        return Line.of(self.command)
+
+    @property
+    def previous_line(self) -> Line:
+        return Line.of(self.previous_command)
+
+    @property
+    def added_units(self) -> list[str]:
+        """The units that the change brings into the service group."""
+        kept = self.previous_line.units if self.previous_command else self.running
+        return [unit for unit in self.line.units if unit not in kept]
+
+    @property
+    def must_stay_healthy(self) -> bool:
+        """Whether the health check has no reason to fail, because nothing that it tests is starting."""
+        if self.restarts or not self.previous_command:
+            return False
+        is_same_check = self.line.value("health-cmd") == self.previous_line.value("health-cmd")
+        return is_same_check or not self.added_units
+
+    def leads_to(self, line: Line) -> bool:
+        """Return whether `line` is the new definition. A process may know its program by another path."""
+        return (line.options, line.units) == (self.line.options, self.line.units)
+
+
+def read(tie: Tie) -> PendingChange | None:
+    """Return the record of a service, if it has one. Keys from later versions are ignored."""
+    try:
+        fields = json.loads(unit_files.read(_path(tie)))
+        return PendingChange(**{name: fields[name] for name in PendingChange._fields if name in fields})
+    except (ValueError, TypeError):
+        return None
+
+
+def as_file(tie: Tie, change: PendingChange) -> dict[str, str]:
+    """Return the path and text of the record, as in `FileChanges.written`."""
+    return {_path(tie): json.dumps(change._asdict())}
+
+
+def write(tie: Tie, change: PendingChange) -> None:
+    """Store the record. Raises Unfit."""
+    unit_files.apply(unit_files.FileChanges(as_file(tie, change), []))
+
+
+def delete(tie: Tie) -> None:
+    with suppress(FileNotFoundError):
+        os.unlink(_path(tie))
+
+
+def _path(tie: Tie) -> str:
+    """Return a path outside the supervisor's directory, which does not exist yet before an adoption."""
+    return f"{tie.runtime_folder},change"

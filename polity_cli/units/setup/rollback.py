@@ -1,0 +1,149 @@
+"""Restores the previous definition of a service after a change has failed.
+
+The supervisor runs this as a separate process, so it also works after `polity service add` has exited.
+"""
+
+import os
+from contextlib import suppress
+
+from polity_cli.client.retirement import retire_if_last
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.unit_files import FileChanges, apply
+from polity_cli.units import pending_change
+from polity_cli.units.definition import Definition
+from polity_cli.units.guards import inspection, layout
+from polity_cli.units.members.addresses import Address
+from polity_cli.units.members.members import Members
+from polity_cli.units.members.states import is_running
+from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.setup import disk_fence, install, rivals, stopping, uninstall
+from polity_cli.units.setup.plan import TiePlan, Way
+from polity_cli.units.setup.supervisor_state import session_for, state_of
+from polity_cli.units.supervisor import line_change
+from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.tie import Line, Tie, ties_with
+from polity_cli.wire.fence import Fence
+
+_STOP_S = 10.0
+"""An added unit is killed after this time, because the supervisor only waits so long for a rollback."""
+
+
+def prepare(tie: Tie, line: Line, plan: TiePlan) -> PendingChange | None:
+    """Return how to undo a new definition, or None if it puts no running service at risk. Raises Unfit."""
+    if plan.way is Way.ADOPT:
+        if len(plan.running) == len(line.units) + len(line.values("ip")):
+            return None
+        return PendingChange(line.command, [], list(plan.running), restarts=False, add_pid=os.getpid())
+    if not plan.holds or plan.way is Way.RENEW:
+        return None
+    supervisor = state_of(tie)
+    earlier = pending_change.read(tie)
+    if earlier is not None and supervisor.record.has_pending_change:
+        # The current definition is unproven too, so the last one that worked remains the fallback.
+        restarts = earlier.restarts or bool(plan.cause)
+        change = earlier._replace(command=line.command, restarts=restarts, add_pid=os.getpid())
+        return None if change.leads_to(earlier.previous_line) else change
+    if supervisor.record.mode is not Mode.RUNNING or not supervisor.progress().is_up:
+        return None
+    if not line_change.changes_resources(supervisor.line, line):
+        return None
+    previous = supervisor.line._replace(program=line.program)
+    return PendingChange(line.command, previous.command, list(plan.running), bool(plan.cause), os.getpid())
+
+
+def roll_back(tie: Tie, failure: str) -> None:
+    """Undo the pending change of a service, and record the result. Raises PolityError."""
+    with layout.changing():
+        change = pending_change.read(tie)
+        if change is None or change.command != tie.command() or not state_of(tie).record.is_rolling_back:
+            return  # another command has changed or removed the service meanwhile
+        change = change._replace(failure=failure)
+        pending_change.write(tie, change._replace(rollback_error="the rollback was interrupted"))
+        try:
+            if change.previous_command:
+                _restore_definition(tie, change)
+            else:
+                _undo_adoption(tie, change)
+        except PolityError as error:
+            pending_change.write(tie, change._replace(rollback_error=str(error)))
+            raise
+        pending_change.write(tie, change)
+
+
+def _restore_definition(tie: Tie, change: PendingChange) -> None:
+    failed = tie.definition()
+    line = change.previous_line
+    previous = line.definition(default_role=tie.stem)
+    _check_still_available(tie, line, previous)
+    if not change.restarts:
+        _stop_added_units(tie, change)
+    files = layout.plan(tie, layout.wanted_files(tie, line.command))
+    install.add(tie, previous, files, TiePlan(Way.RELOAD, change.running, holds=True))
+    if failed.fence == Fence.DISK and previous.fence != Fence.DISK:
+        _leave_disk_fence(line, previous)
+
+
+def _check_still_available(tie: Tie, line: Line, previous: Definition) -> None:
+    """Raise PolityError if a resource or fence that the change gave up can no longer be taken back."""
+    failed = tie.definition()
+    for other in ties_with(*previous.members):
+        if other != tie:
+            raise Unfit(f"one of its previous resources now belongs to {other.definition().role}")
+    if (previous.addresses, previous.fence) != (failed.addresses, failed.fence):
+        with session_for(line) as session:
+            rivals.check(session, tie, previous, Deadline(QUERY_TIMEOUT_S))
+            disk_fence.admit(session.node, failed, previous)
+
+
+def _undo_adoption(tie: Tie, change: PendingChange) -> None:
+    """Leave the adopted units running as ordinary units, like `polity service remove --keep-running`."""
+    target = uninstall.Target.of(tie)
+    definition = target.definition
+    for unit, state in inspection.look(definition.units).items():
+        if unit in change.running and not is_running(state):
+            raise Unfit(f"{unit} is no longer running")
+    uninstall.check_can_let_go(target)
+    with session_for(target.line) as session:
+        uninstall.check_last_node(session, definition.role, Deadline(QUERY_TIMEOUT_S))
+    _stop_added_units(tie, change)
+    uninstall.let_go(tie)
+    # The supervisor must stop while its unit file still has KillMode=process, or systemd kills this process.
+    apply(FileChanges({}, layout.drop_ins_of(tie)))
+    systemd.systemctl("daemon-reload")
+    systemd.systemctl("stop", "--", tie.supervisor)
+    uninstall.remove(target, keeps_running=True)
+    for address in map(Address, definition.addresses):
+        if str(address) not in change.running:
+            address.remove()
+    uninstall.free_locks(target)
+    with suppress(PolityError), session_for(target.line) as session:  # status reports a role that is left
+        seats = int(target.line.value("max") or 1)
+        retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
+    if definition.fence == Fence.DISK:
+        _leave_disk_fence(target.line, definition)
+    uninstall.delete_tombstone(tie)
+
+
+def _stop_added_units(tie: Tie, change: PendingChange) -> None:
+    """Stop the units that the change added, except those that ran before it and still do."""
+    units = []
+    for unit, state in inspection.look(change.added_units).items():
+        if unit not in change.running or not is_running(state):
+            units.append(unit)
+    if not units:
+        return
+    added = Definition(tie.definition().role, tuple(units), stop_timeout_s=_STOP_S)
+    if left := stopping.end_members(Members(tie, added)):
+        if added.mounts:
+            raise Unfit(left)
+        # A broken unit often has a broken stop command too, which is no reason to stop the healthy units.
+        logger.warning("%s did not stop cleanly: %s", added.text, left)
+
+
+def _leave_disk_fence(line: Line, definition: Definition) -> None:
+    if news := disk_fence.leave(line, definition, had_fence=True):
+        logger.warning("%s", news)
