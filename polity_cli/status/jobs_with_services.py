@@ -9,6 +9,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.schedules import ReportedSchedule
 from polity_cli.status.work import Level, Problem, RoleFacts
+from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 
@@ -27,7 +28,10 @@ def miss_by_service(
     if not service:
         return None
     make_up = f"If the job has not started then, run `polity job run {shell_word(facts.role)}` on that node"
-    up = [(node, work) for node, work in _runs_of(service, reports) if work.phase == Phase.UP]
+    up = [(node, work) for node, work in _runs_of(service, reports) if progress_of_report(node, work).is_up]
+    if not up and facts.view.tenure(service).is_paused:
+        resume = f"when the maintenance is over, run `polity resume {shell_word(service)}`"
+        return Miss(f"{service} is paused", f"{resume}. {make_up}")
     if not up:
         return Miss(f"no node reports {service} as up", f"bring {service} up. {make_up}")
 
@@ -60,7 +64,7 @@ def judge_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iter
     nodes = {node for node, work in _runs_of(service, reports) if work.phase != Phase.ENDED}
     if not nodes and not facts.may_be_elsewhere:
         text = f"{role} cannot run, because no node runs {service} or stands by for it"
-        hint = f"start {service} again, or repeat `polity job add` with another --with"
+        hint = f"start {service} again. If it was renamed, repeat `polity job add --with` with the new name"
         yield Problem(Level.WARNING, ProblemKind.APART, role, text, hint)
     with_job = {found.node for found in facts.reported if found.work.origin == Origin.TIMER}
     for node in sorted(nodes - with_job):

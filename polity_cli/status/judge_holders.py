@@ -5,25 +5,33 @@ from collections.abc import Iterator, Sequence
 from polity_cli.client.explain import recall_words
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.service_hints import how_to_start
 from polity_cli.status.work import Level, Maintenance, Problem, RoleFacts, SeatFacts, Service, ServiceState
 from polity_cli.system.clock import utc
+from polity_cli.wire.report import Origin
 
 
 def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
     """Yield a problem for each holder on which no run works, or that Serf does not show alive."""
     for seat in facts.seats:
         if seat.idle:
-            yield _idle(facts.role, seat, level_if_idle)
+            yield _idle(facts, seat, level_if_idle)
         elif seat.gone:
             yield _gone(facts.role, seat)
 
 
-def _idle(role: str, seat: SeatFacts, level: Level) -> Problem:
+def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
     why = "the lease of its run is over" if seat.idle == IdleCause.LEASE_OVER else "no run has started there"
     hint = f"let another node have the role: `{recall_words(seat.name, seat.tenure)}`"
     if not seat.gone:
-        hint = f"start `polity run` on {seat.tenure.holder}, or {hint}"
-    return Problem(level, ProblemKind.IDLE, role, f"{_who_holds(seat)}, but no command runs: {why}", hint)
+        node = seat.tenure.holder
+        start = f"start `polity run` on {node}"
+        if facts.origin in (Origin.TIE, Origin.BLOCK):
+            start = how_to_start(facts, node)
+        hint = f"{start}, or {hint}"
+    return Problem(
+        level, ProblemKind.IDLE, facts.role, f"{_who_holds(seat)}, but no command runs: {why}", hint
+    )
 
 
 def _gone(role: str, seat: SeatFacts) -> Problem:

@@ -128,7 +128,7 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
         return f"{see_output}. A new attempt is running, and its success clears this"
     if is_added:
         return f"{see_output}. To repeat it, use `polity job run`"
-    return f"{see_output}. To repeat the run, type its line with --rerun"
+    return f"{see_output}. To repeat it, run the same command as `polity run --rerun`"
 
 
 def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
@@ -143,7 +143,10 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
         f"{facts.role}, in the slot {run.slot} on {run.node}, left processes behind that polity had to end, "
         "so its work may be incomplete"
     )
-    hint = "raise the job's --linger and any --max-runtime, or give --linger 0 if they do not matter"
+    hint = (
+        f"in the job's {facts.command}, raise --linger and any --max-runtime, "
+        "or set --linger 0 if they do not matter"
+    )
     if facts.origin == Origin.TIMER:
         hint = f"`polity job logs {shell_word(facts.role)}` names them; {hint}"
     yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)

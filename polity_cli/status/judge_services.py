@@ -2,15 +2,16 @@
 
 from collections.abc import Iterator
 
-from polity_cli.client.reports import clear_words
-from polity_cli.consensus.shell import shell_line, shell_word
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.tenure import PAUSED
+from polity_cli.status import service_hints
 from polity_cli.status.judge_holders import row_of, stuck_holders
 from polity_cli.status.judge_nodes import duration
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.service_state import ServiceCase
-from polity_cli.status.work import HAND_OVER_S, Level, Problem, RoleFacts, SeatFacts, Service, ServiceState
-from polity_cli.wire.report import LONGEST_START_S, Origin, Phase, WorkReport
+from polity_cli.status.work import HAND_OVER_S, Level, Problem, RoleFacts, Service, ServiceState
+from polity_cli.view.progress import ProgressState, progress_of_report
+from polity_cli.wire.report import LONGEST_START_S
 
 
 def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
@@ -18,11 +19,9 @@ def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem
     case = ServiceCase(facts, now_s)
     row = row_of(facts, case.state)
     row.is_up = case.is_up
+    row.stopping_on = case.stopping_on
     problems = [problem for rule in _RULES for problem in rule(case)]
     return row, problems
-
-
-# The rules
 
 
 def _blocked(case: ServiceCase) -> Iterator[Problem]:
@@ -56,9 +55,7 @@ def _crashing(case: ServiceCase) -> Iterator[Problem]:
     role = case.facts.role
     nodes = ", ".join(sorted({crash.node for crash in case.crashes}))
     text = f"{role} fails again and again, on {nodes}: {case.crashes[0].reason}"
-    hint = f"`polity log {shell_word(role)}` shows each failure"
-    if any(member.endswith(".mount") for found in case.facts.reported for member in found.work.members):
-        hint += f". To repair its data, `polity pin {shell_word(role)}` mounts the disk without the service"
+    hint = service_hints.for_crashes(case.facts, case.crashes[0].reason)
     yield Problem(Level.ERROR, ProblemKind.CRASHING, role, text, hint)
 
 
@@ -70,15 +67,11 @@ def _down(case: ServiceCase) -> Iterator[Problem]:
     seat = min(case.unfinished, key=lambda seat: seat.age_s(case.now_s))
     last_holder = seat.log[1].holder if len(seat.log) > 1 else None
     text = f"{facts.role} is down"
-    if reason := seat.reason_at(0):
+    if last_holder == PAUSED:
+        text += ": no node has started it since it was resumed"
+    elif reason := seat.reason_at(0):
         text += f": on {last_holder}, {reason}" if last_holder else f": {reason}"
-    if facts.waiting:
-        remedy = _why_none_starts(facts, seat)
-    else:
-        remedy = _why_none_waits(facts) or _how_to_start(facts, last_holder)
-    retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    hint = f"{remedy}. `polity log {shell_word(facts.role)}` shows why. To retire the service: `{retire}`"
-    yield Problem(Level.ERROR, ProblemKind.DOWN, facts.role, text, hint)
+    yield Problem(Level.ERROR, ProblemKind.DOWN, facts.role, text, service_hints.for_down(facts, seat))
 
 
 def _no_standby(case: ServiceCase) -> Iterator[Problem]:
@@ -93,7 +86,11 @@ def _no_standby(case: ServiceCase) -> Iterator[Problem]:
         text += f"; {len(case.working)} of its {case.seat_count} seats work"
     add_a_node = f"bring its other nodes back, or use the same {facts.command} on another node"
     yield Problem(
-        Level.WARNING, ProblemKind.NO_STANDBY, facts.role, text, _why_none_waits(facts) or add_a_node
+        Level.WARNING,
+        ProblemKind.NO_STANDBY,
+        facts.role,
+        text,
+        service_hints.why_none_waits(facts) or add_a_node,
     )
 
 
@@ -107,7 +104,11 @@ def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
         return
     text = f"only {len(case.working)} of the {case.seat_count} seats of {facts.role} work"
     yield Problem(
-        Level.WARNING, ProblemKind.VACANT_SEAT, facts.role, text, _why_none_starts(facts, overdue[0])
+        Level.WARNING,
+        ProblemKind.VACANT_SEAT,
+        facts.role,
+        text,
+        service_hints.why_none_starts(facts, overdue[0]),
     )
 
 
@@ -127,24 +128,32 @@ def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
         else:
             text = f"{node} is unfit to take {role} over: {why}"
             yield Problem(
-                Level.WARNING, ProblemKind.UNFIT, role, text, _how_to_repair(case.facts, node), node
+                Level.WARNING,
+                ProblemKind.UNFIT,
+                role,
+                text,
+                service_hints.for_unfit_node(case.facts, node),
+                node,
             )
 
 
 def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
-    """Report a holder that has been starting for long. While the old work is stopping, it only waits."""
+    """Report a holder that has not been up for long. While the old work is stopping, it only waits."""
     if case.stopping:
         return
     role = case.facts.role
     for node, work, *_ in case.facts.reported:
-        if not work.is_starting or work.is_pinned:
+        state = progress_of_report(node, work).state
+        is_unit_stopping = state is ProgressState.STOPPING and work.is_unit_stopping
+        if work.is_pinned or not (state is ProgressState.STARTING or is_unit_stopping):
             continue
-        hint = f"if it takes longer than usual, see {_where_output_is(work)} on {node}"
+        words = "still stopping" if is_unit_stopping else "not up"
+        hint = f"if it takes longer than usual, see {service_hints.where_output_is(work)} on {node}"
         if work.phase_s >= LONGEST_START_S:
-            text = f"{role} is not up on {node} after {duration(LONGEST_START_S)}"
+            text = f"{role} is {words} on {node} after {duration(LONGEST_START_S)}"
             yield Problem(Level.ERROR, ProblemKind.SLOW_START, role, text, hint, node)
         elif work.phase_s >= HAND_OVER_S:
-            text = f"{role} is not up on {node} after {duration(HAND_OVER_S)}"
+            text = f"{role} is {words} on {node} after {duration(HAND_OVER_S)}"
             yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
 
 
@@ -168,53 +177,3 @@ _RULES = (
     _slow_starts,
     _stopped_for_job,
 )
-
-
-# Their hints
-
-
-def _why_none_waits(facts: RoleFacts) -> str:
-    """Say why no node stands by, or return "" if no node is known that could."""
-    if facts.drained:
-        return f"{', '.join(facts.drained)} will stand by again once undrained"
-    for node, work, *_ in facts.reported:
-        units = [member for member in work.members if member.endswith(".service")]
-        if work.phase == Phase.STOPPED and units:
-            start = f"systemctl start {shell_word(units[-1])}"
-            return f"somebody has stopped it on {node}. To let that node stand by again, run `{start}` there"
-    if facts.unfit:
-        return "all nodes that could run it are unfit"
-    return ""
-
-
-def _why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
-    if ending_of(seat.reason_at(0)).cause is Cause.UNHEALTHY:
-        return "its standbys try again within a minute"
-    return f"{', '.join(facts.waiting or ())} stand by, but start nothing: see the output of their runs"
-
-
-def _how_to_start(facts: RoleFacts, last_holder: str | None) -> str:
-    start = "start its program again" if facts.origin == Origin.BLOCK else "start the service"
-    where = f" on {last_holder}" if last_holder else ""
-    unit = "its unit polity-service@" if facts.origin == Origin.TIE else "its systemd unit"
-    return f"no run stands by: {start}{where}, e.g. with {unit}"
-
-
-def _how_to_repair(facts: RoleFacts, node: str) -> str:
-    work = next((found.work for found in facts.reported if found.node == node), None)
-    if work is None or work.why:
-        return f"run `polity doctor` on {node}, or the role's `only_if` by hand"
-    if work.failure:
-        clear = clear_words(facts.role, node)
-        return f"see {_where_output_is(work)} on {node}. When you have corrected the cause: `{clear}`"
-    return f"run `polity doctor` on {node}"
-
-
-def _where_output_is(work: WorkReport) -> str:
-    if work.origin != Origin.TIE:
-        return "the output of its program"
-    units = [member for member in work.members if "/" not in member]
-    if not units:
-        return "`journalctl -u 'polity-service@*'`"
-    options = " ".join(f"-u {shell_line([unit])}" for unit in units)
-    return f"`journalctl {options}`"

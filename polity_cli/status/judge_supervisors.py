@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import FORGOTTEN_H, Level, Problem, RoleFacts, SeatFacts
-from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
+from polity_cli.view.progress import progress_of_report
+from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
 def with_pins(facts: RoleFacts) -> RoleFacts:
@@ -70,7 +71,7 @@ def _without_mount(node: str, work: WorkReport) -> Iterator[Problem]:
 
 
 def _down_under_pin(node: str, work: WorkReport) -> Iterator[Problem]:
-    if work.is_pinned and work.phase != Phase.UP and not work.without_mount:
+    if work.is_pinned and not progress_of_report(node, work).is_up and not work.without_mount:
         state = "stopped" if work.is_down else "not up"
         text = f"{work.role} is {state} on {node}, and polity starts nothing while it is pinned"
         unpin = f"polity unpin {shell_word(work.role)}"

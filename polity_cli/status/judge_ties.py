@@ -71,13 +71,13 @@ def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Pr
         proven = [overlap.text for overlap in overlaps if overlap.is_conflict and overlap.match is Match.SAME]
         if proven:
             text = f"two roles have {' and '.join(proven)}, which two nodes can thus use at once: {places}"
-            hint = "run `polity service remove` on each node with the wrong role, and add it with --role"
+            hint = "where the role is wrong, run `polity service remove` and `polity service add --role`"
             yield Problem(Level.ERROR, ProblemKind.TWO_ROLES, role, text, hint)
         else:
             text = f"{names[0]} is tied to several roles, so it can be on several nodes: {places}"
             hint = (
-                "`polity service list` shows the role on each node. If this is one service, give "
-                "all nodes the same --role"
+                "`polity service list` shows the role on each node. If this is one service, use "
+                "the same `polity service add --role` on all nodes"
             )
             yield Problem(Level.WARNING, ProblemKind.TWO_ROLES, role, text, hint)
 

@@ -37,6 +37,19 @@ class ServiceCase:
             return None
         return False
 
+    @property
+    def stopping_on(self) -> str | None:
+        """The node on which the service is still stopping, before it moves or is paused."""
+        if self.state not in (ServiceState.STARTING, ServiceState.PAUSED):
+            return None
+        view = self.facts.view
+        for seat in self.facts.seats:
+            found = progress(view, seat.name)
+            # A node that does not report may be dead. Its successor then only waits for the fence.
+            if found.state is ProgressState.STOPPING and found.node in view.reports:
+                return found.node
+        return None
+
     def _state(self) -> ServiceState:
         seats = self.facts.seats
         if self.blocked:

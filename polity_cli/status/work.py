@@ -208,6 +208,8 @@ class Service(_ServiceFields):
 
     is_up: bool | None = None
     """Whether a holder has seen the service up. None if a holder reports nothing."""
+    stopping_on: str | None = None
+    """The node on which the service is still stopping. `state` is then `starting` or `paused`."""
     members: Sequence[str] = ()
     restarts: int = 0
     pin: "Maintenance | None" = None
@@ -219,6 +221,7 @@ class Service(_ServiceFields):
             # Scripts rely on the values that `state` had in earlier releases.
             "state": str(ServiceState.STARTING if is_stopped else self.state),
             "is_stopped": is_stopped,
+            "stopping_on": self.stopping_on,
             "is_up": self.is_up,
             "members": list(self.members),
             "restarts": self.restarts,
@@ -307,8 +310,10 @@ class Work(NamedTuple):
         return [service.role for service in self.services if service.state in states]
 
     def _special_states(self) -> Iterator[str]:
+        stopping = [service.role for service in self.services if service.stopping_on]
         names_by_state = {
-            "starting": self._roles_in(ServiceState.STARTING),
+            "starting": [role for role in self._roles_in(ServiceState.STARTING) if role not in stopping],
+            "stopping": stopping,
             "stopped": self._roles_in(ServiceState.STOPPED),
             "paused": [pause.name for pause in self.paused],
             "pinned": [pin.name for pin in self.pinned],

@@ -73,7 +73,7 @@ def progress_of_report(node: str, work: WorkReport) -> ServiceProgress:
     if work.phase == Phase.UP:
         state = ProgressState.STABLE if work.phase_s >= STEADY_S else ProgressState.UP
     elif work.is_starting:
-        state = ProgressState.STARTING
+        state = ProgressState.STOPPING if work.is_unit_stopping else ProgressState.STARTING
     elif work.phase == Phase.STARTING and work.without_mount:
         state, why = ProgressState.FAILED, "it is running without its mount"
     elif work.phase in (Phase.STARTING, Phase.STOPPED):

@@ -143,6 +143,8 @@ class WorkReport(NamedTuple):
     """
     missing_layer: str = ""
     """Under a pin: the first unit that is not up, among the mounts and the units before them."""
+    is_unit_stopping: bool = False
+    """Whether the holder waits for a `systemctl stop`. The phase is STARTING until that has finished."""
     seat: str = ""
     term: int = 0
     failure: str = ""

@@ -180,6 +180,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _ROLE_NAME,
         Key("state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"),
         Key("is_stopped", "yes/no", "it is stopped under a pin or during a job. `state` is then `starting`"),
+        _more("stopping_on", "text?", "where it is still stopping. `state` is then `starting` or `paused`"),
         Key("holders", "[text]", "one for each held seat"),
         _more("seats", "count", "`--max`"),
         _SINCE,

@@ -90,13 +90,14 @@ def _service_row(service: Service) -> _Row:
     holders = _names(service.holders)
     if service.seats > 1:
         holders += f" ({len(service.holders)} of {service.seats})"
-    if service.state == ServiceState.DOWN and service.holders:
+    is_moving = service.stopping_on is not None and service.stopping_on not in service.holders
+    if service.holders and (service.state == ServiceState.DOWN or is_moving):
         holders += " (next)"
     standbys = [*(service.standbys or ()), *(f"{node} (unfit)" for node in service.unfit)]
     standbys += [f"{node} (drained)" for node in service.drained_standbys]
     return (
         service.role,
-        service.state,
+        f"stopping on {service.stopping_on}" if service.stopping_on else service.state,
         holders,
         _local(datetime.fromisoformat(service.since)) if service.since else "-",
         "?" if service.standbys is None else _names(standbys),

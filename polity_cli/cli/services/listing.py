@@ -120,6 +120,8 @@ def _state(entry: _ListedService) -> str:
         return "stopped, pinned" if entry.work.is_pinned else "stopped for a job"
     if entry.work.is_pinned:
         return "up, pinned" if phase == Phase.UP else "not up, pinned"
+    if entry.work.is_unit_stopping:
+        return Phase.STOPPING
     if phase == Phase.STANDBY and entry.why_unfit:
         return Phase.UNFIT
     if phase == Phase.ENDED:

@@ -241,7 +241,12 @@ function tableRow(id, { role, causes = [], seats }, cells) {
 
 const isHeld = (seat) => ![null, PAUSED].includes(seat.holder);
 const holderOf = (seat) => [named(seat.holder), ...address(seat.address), seat.needsHelp && make("span", "accent", trouble(seat))];
-const stateOf = (work) => line(work.hasError ? "accent" : "", work.is_stopped ? "stopped" : STATES[work.state] ?? work.state);
+function stateName(work) {
+  if (work.stopping_on) return "stopping";
+  if (work.is_stopped) return "stopped";
+  return STATES[work.state] ?? work.state;
+}
+const stateOf = (work) => line(work.hasError ? "accent" : "", stateName(work));
 
 function serviceRow(service) {
   const held = service.seats.filter(isHeld);

@@ -167,7 +167,9 @@ class StatusPublisher:
 def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     """Return the fields of the report. `polity pin` and `polity unpin` wait for `lock_term`."""
     is_at_work = decision.state.mode in _AT_WORK
+    jobs = facts.members.snapshot.jobs if is_at_work and facts.members.snapshot else {}
     fields: dict[str, object] = {
+        "is_unit_stopping": "stop" in jobs.values(),
         "is_pinned": not decision.timers.has_deadline,
         "lock_term": decision.state.lock_term if is_at_work else 0,
         "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,

@@ -1,0 +1,136 @@
+"""Hints for the problems that `judge_services.py` finds.
+
+A hint is derived from the same cluster view as its problem. Each command in it must do what the hint says if
+it is pasted as it stands, even if the service has changed state since.
+"""
+
+import re
+
+from polity_cli.client.reports import clear_words
+from polity_cli.consensus.history import UNHEALTHY
+from polity_cli.consensus.shell import shell_line, shell_word
+from polity_cli.consensus.tenure import PAUSED
+from polity_cli.run.process.checker import cannot_run
+from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.status.work import RoleFacts, SeatFacts, few
+from polity_cli.wire.report import Origin, Phase, WorkReport
+
+_UNIT_FAILURE = re.compile(r"(\S+) (?:has ended|did not start): ")
+_NOT_ABOUT_DATA = re.compile(r"(?:status|ended with) (?:0|12[67]|2[0-4]\d)\b|oom-kill|resources")
+"""A clean exit, a program that the shell or systemd could not launch, and a lack of memory."""
+
+
+def for_crashes(facts: RoleFacts, reason: str) -> str:
+    """Return the hint for a service that keeps failing, most recently for this `reason`."""
+    role = shell_word(facts.role)
+    hint = f"`polity log {role}` shows each failure"
+    can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
+    if can_pin_disk and any(_may_be_damaged_data(found.work, reason) for found in facts.reported):
+        # A pin alone would keep a server running that is between two failures.
+        hint += (
+            f". To repair its data, if that is the cause, `polity pause {role} && polity pin {role}` "
+            "stops the service and mounts its disk"
+        )
+    return hint
+
+
+def _may_be_damaged_data(work: WorkReport, reason: str) -> bool:
+    """Return whether a program that uses the service's disk has run, and then failed."""
+    mounts = [member for member in work.members if member.endswith(".mount")]
+    if not mounts:
+        return False
+    failure = reason.removeprefix(UNHEALTHY)
+    if failure.startswith(("the check ended", "the check took")):
+        return not cannot_run(failure)
+    unit = _UNIT_FAILURE.match(failure)
+    after_mount = work.members[work.members.index(mounts[0]) + 1 :]
+    return unit is not None and unit[1] in after_mount and not _NOT_ABOUT_DATA.search(failure)
+
+
+def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
+    """Return the hint for a service that no node holds."""
+    role = shell_word(facts.role)
+    if facts.waiting:
+        remedy = why_none_starts(facts, seat)
+    elif why := why_none_waits(facts):
+        remedy = why
+    elif _is_set_up_nowhere(facts):
+        return (
+            "no node reports this service any more. Set it up again, or, if it was renamed or removed, "
+            f"run `polity forget {role}`"
+        )
+    else:
+        remedy = f"no run stands by: {how_to_start(facts, _node_to_start_on(facts, seat))}"
+    retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
+    return f"{remedy}. `polity log {role}` shows why. To retire the service: `{retire}`"
+
+
+def _is_set_up_nowhere(facts: RoleFacts) -> bool:
+    view = facts.view
+    have_all_reported = bool(view.reports) and all(node in view.reports for node in view.members)
+    return have_all_reported and not facts.reported
+
+
+def _node_to_start_on(facts: RoleFacts, seat: SeatFacts) -> str | None:
+    """Return a node that still has the service, preferably the one that ran it last."""
+    last_holder = next((entry.holder for entry in seat.log if entry.holder not in (None, PAUSED)), None)
+    nodes = [found.node for found in facts.reported]
+    if last_holder in nodes:
+        return last_holder
+    if nodes:
+        return nodes[0]
+    return None if last_holder in facts.view.reports else last_holder
+
+
+def how_to_start(facts: RoleFacts, node: str | None) -> str:
+    """Return how to make a node stand by, in the way that the service was set up."""
+    if node in facts.view.members and node not in facts.view.alive:
+        return f"bring {node} back up"
+    where = f" on {node}" if node else ""
+    if facts.origin == Origin.TIE:
+        return f"run its `polity service add` command again{where}, as `polity export` shows it"
+    if facts.origin == Origin.BLOCK:
+        return f"start its program again{where}"
+    return f"start the service{where}, e.g. with its systemd unit"
+
+
+def why_none_waits(facts: RoleFacts) -> str:
+    """Return why no node stands by, or "" if no node is known that could."""
+    if facts.drained:
+        return f"{', '.join(facts.drained)} will stand by again once undrained"
+    for node, work, *_ in facts.reported:
+        units = [member for member in work.members if member.endswith(".service")]
+        if work.phase == Phase.STOPPED and units:
+            start = f"systemctl start {shell_word(units[-1])}"
+            return f"somebody has stopped it on {node}. To let that node stand by again, run `{start}` there"
+    if facts.unfit:
+        return "all nodes that could run it are unfit"
+    return ""
+
+
+def why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
+    """Return why a vacant seat stays vacant although nodes stand by."""
+    if ending_of(seat.reason_at(0)).cause is Cause.UNHEALTHY:
+        return "its standbys try again within a minute"
+    output = "`journalctl -u 'polity-service@*'`" if facts.origin == Origin.TIE else "the output"
+    return f"{few(facts.waiting or ())} stand by, but start nothing: see {output} there"
+
+
+def for_unfit_node(facts: RoleFacts, node: str) -> str:
+    work = next((found.work for found in facts.reported if found.node == node), None)
+    if work is None or work.why:
+        return f"run `polity doctor` on {node}, or the role's `only_if` by hand"
+    if work.failure:
+        clear = clear_words(facts.role, node)
+        return f"see {where_output_is(work)} on {node}. When you have corrected the cause: `{clear}`"
+    return f"run `polity doctor` on {node}"
+
+
+def where_output_is(work: WorkReport) -> str:
+    if work.origin != Origin.TIE:
+        return "the output of its program"
+    units = [member for member in work.members if "/" not in member]
+    if not units:
+        return "`journalctl -u 'polity-service@*'`"
+    options = " ".join(f"-u {shell_line([unit])}" for unit in units)
+    return f"`journalctl {options}`"
