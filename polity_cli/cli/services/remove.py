@@ -12,8 +12,9 @@ from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services import add as service_add
 from polity_cli.cli.services.options import dry_run_option
 from polity_cli.consensus.shell import shell_word
+from polity_cli.errors import Unfit
 from polity_cli.jobs.definition import options_in
-from polity_cli.system.systemd import UnitFileState
+from polity_cli.system.systemd import UnitFileState, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.setup import disk_fence, uninstall
@@ -25,7 +26,10 @@ from polity_cli.wire.fence import Fence
     cls=Command,
     short_help="Stop the members of a role on this node, and untie them.",
     exits=(2, 3, 5, 7, 8, 130),
-    meanings={3: "no: the service is pinned", 8: "no systemd, not root, or a member cannot be stopped"},
+    meanings={
+        3: "no: the service is pinned",
+        8: "no systemd, not root, or a member cannot be stopped or kept running",
+    },
     example="polity service remove nginx",
 )
 @click.argument("unit")
@@ -83,7 +87,18 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
             sentences.append(news)
     uninstall.delete_tombstone(target.tie)
+    if keeps_running:
+        _check_still_running(definition)
     return Answer({"outcome": "removed", **data}, " ".join(sentences))
+
+
+def _check_still_running(definition: Definition) -> None:
+    """Raise Unfit if a unit is down, for example because the group had not finished starting."""
+    if down := [unit for unit, state in inspection.look(definition.units).items() if is_down(state)]:
+        raise Unfit(
+            f"polity no longer manages {definition.role}, but some units are not running: {', '.join(down)}",
+            hint=f"run `systemctl start {shell_word(*down)}`",
+        )
 
 
 def _after_letting_go(definition: Definition) -> Iterator[str]:

@@ -47,5 +47,7 @@ def unblock(role: str, yes: bool, options: Options) -> int:
                 hint=f"switch {node} off, or see there that the work is gone. Only then add --yes",
             )
         is_done = unblocking.lift(session, role, block, invocation.deadline)
+        if not is_done:
+            unblocking.check_other_seats(session, role, invocation.deadline)
         text = f"{role} no longer waits for {node}" if is_done else f"{role} is not blocked"
         return invocation.report(Answer({"outcome": "unblocked" if is_done else "not_blocked", **data}, text))

@@ -3,11 +3,13 @@
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
+from polity_cli.client import uses
+from polity_cli.client.seats import seat_names, split_seat
 from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import OutcomeUnknown
+from polity_cli.errors import BadInput, OutcomeUnknown
 from polity_cli.run import disk_pins, work_lock
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
@@ -32,6 +34,17 @@ def find(session: Session, role: str, deadline: Deadline) -> BlockedWork:
     if lock is not None:
         return BlockedWork(lock.holder, lock, tie)
     return BlockedWork(session.node if tie else None, None, tie)
+
+
+def check_other_seats(session: Session, role: str, deadline: Deadline) -> None:
+    """Raise BadInput if a seat of the role is blocked, other than the first. Raises PolityError."""
+    use = uses.read(session, session.name_of(role, deadline=deadline), deadline)
+    for seat in seat_names(session, role, use.seats if use else 1, deadline)[1:]:
+        if lock := work_lock.blocking(session, seat, deadline):
+            raise BadInput(
+                f"nothing was changed: the blocked seat is {seat}, which may still run on {lock.holder}",
+                hint=f"run `polity service unblock {shell_word(seat)}`",
+            )
 
 
 def _blocked_tie(role: str) -> Tie | None:
