@@ -180,7 +180,7 @@ def _carry_out(
         watcher = OutcomeWatcher(tie, definition, session.node, timeout_s, invocation.interruption)
         change = _install(tie, line, definition, changes, plan)
     outcome, text = watcher.wait(change)
-    if outcome is AddOutcome.RUNNING and rivals.has_new_exclusive(definition, known):
+    if outcome is not AddOutcome.STANDING_BY and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
             rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
