@@ -22,13 +22,13 @@ _NOT_ABOUT_DATA = re.compile(r"(?:status|ended with) (?:0|12[67]|2[0-4]\d)\b|oom
 
 def for_crashes(facts: RoleFacts, reason: str) -> str:
     """Return the hint for a service that keeps failing, most recently for this `reason`."""
-    role = shell_word(facts.role)
-    hint = f"`polity log {role}` shows each failure"
+    word = shell_word(facts.role)
+    hint = f"`polity log {word}` shows each failure"
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
     if can_pin_disk and any(_may_be_damaged_data(found.work, reason) for found in facts.reported):
         # A pin alone would keep a server running that is between two failures.
         hint += (
-            f". To repair its data, if that is the cause, `polity pause {role} && polity pin {role}` "
+            f". To repair its data, if that is the cause, `polity pause {word} && polity pin {word}` "
             "stops the service and mounts its disk"
         )
     return hint
@@ -49,7 +49,7 @@ def _may_be_damaged_data(work: WorkReport, reason: str) -> bool:
 
 def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
     """Return the hint for a service that no node holds."""
-    role = shell_word(facts.role)
+    word = shell_word(facts.role)
     if facts.waiting:
         remedy = why_none_starts(facts, seat)
     elif why := why_none_waits(facts):
@@ -57,12 +57,12 @@ def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
     elif _is_set_up_nowhere(facts):
         return (
             "no node reports this service any more. Set it up again, or, if it was renamed or removed, "
-            f"run `polity forget {role}`"
+            f"run `polity forget {word}`"
         )
     else:
         remedy = f"no run stands by: {how_to_start(facts, _node_to_start_on(facts, seat))}"
     retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    return f"{remedy}. `polity log {role}` shows why. To retire the service: `{retire}`"
+    return f"{remedy}. `polity log {word}` shows why. To retire the service: `{retire}`"
 
 
 def _is_set_up_nowhere(facts: RoleFacts) -> bool:

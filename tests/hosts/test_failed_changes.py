@@ -4,6 +4,7 @@ import pytest
 
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
 DIES = "[Service]\nExecStart=sh -c 'sleep 1; exit 1'\n"
@@ -142,3 +143,29 @@ def test_a_failed_adoption_leaves_the_database_running(db1, name):
     assert "10.0.0.92" not in db1.do("ip address")
     assert db1.do(f"find {UNITS} /run/polity-service -path '*dies*' -path '*polity*'") == ""
     assert answer(db1, "status")["work"]["problems"] == []
+
+
+@pytest.mark.release
+def test_a_service_of_the_latest_release_is_protected_too(site, db1, name):
+    source = exported(LATEST, site.shared)
+    link = site.shared / "installed"
+    link.symlink_to(source)
+    variable = "PYTHONPATH=/run/shared/installed"
+    db1.install(f"{UNITS}/polity-service@{name}.service.d/old.conf", f"[Service]\nEnvironment={variable}\n")
+    db1.do(f"{variable} polity service add {name} --timeout 40")
+    process = pid(db1, name)
+    assert answer(db1, f"service add {name}")["outcome"] == "running"
+    link.unlink()
+    assert "was rolled back" in error_of(db1, f"service add {name} dies --role {name}")
+    assert pid(db1, name) == process
+
+
+@pytest.mark.release
+def test_a_change_is_also_rolled_back_after_a_fault_has_stopped_the_service(site, db1, name):
+    install(site, "late.service", WAITS)
+    db1.do("ip link add wan up type veth peer name switch; ip link set switch up")
+    db1.do(f"polity service add {name}")
+    db1.do(f"polity service add {name} late --role {name} --ip 203.0.113.10 --interface wan --timeout 3")
+    db1.do("ip link delete wan")
+    wait_for_problem(site, "the last change was rolled back")
+    wait_for(lambda: answer(db1, "status")["work"]["services"][0]["is_up"], 60, "the previous definition")
