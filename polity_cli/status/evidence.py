@@ -51,13 +51,15 @@ def _use_of(facts: RoleFacts, reported: Sequence[Reported]) -> RoleUse | None:
 
 
 def _add_standbys(facts: RoleFacts, view: View) -> RoleFacts:
-    nodes = standbys(view, facts.role).values()
+    is_service = facts.use is not None and facts.use.kind is Kind.SERVICE
+    # Every node may report a job, but a job or a lock has standbys only while runs wait for it.
+    nodes = standbys(view, facts.role).values() if is_service or view.queues.get(facts.role) else ()
     waiting = facts.waiting
     if facts.role in view.queues:
         waiting = [found.node for found in nodes if found.is_waiting]
     drained = sorted(found.node for found in nodes if found.state is Eligibility.DRAINED)
     facts = facts._replace(view=view, waiting=waiting, drained=drained)
-    if facts.use is None or facts.use.kind is not Kind.SERVICE:
+    if not is_service:
         return facts
     return facts._replace(
         unfit={found.node: found.why for found in nodes if found.is_unfit},

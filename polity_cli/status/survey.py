@@ -22,7 +22,6 @@ from polity_cli.status.judge_nodes import VoterHealth, is_clock_right
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
 from polity_cli.view.reader import read_view
-from polity_cli.view.standbys import waiting
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
@@ -62,7 +61,7 @@ class _SortedRegisters(NamedTuple):
 class StatusSurvey:
     """Reads the facts, and remembers them for the next `update`. For `is_once`, see `RecentChanges`.
 
-    `waiting` has the nodes that stand by, by the name of each seat whose queue is known. `marks` has the
+    `waiting` has the nodes in each known queue, eligible or not, by the seat's name. `marks` has the
     drained nodes. `reports` are those of the latest `ask_nodes`.
     """
 
@@ -100,8 +99,10 @@ class StatusSurvey:
         self._read_logs(session, roles, may_ask=may_ask)
         idle: Mapping[str, IdleCause] = {}
         if may_ask:
+            # A run may not know yet that its node is drained.
             self.waiting = {
-                seat: waiting(view, seat) if places else [] for seat, places in view.queues.items()
+                seat: [node for node in view.places(seat) if node not in view.drained] if places else []
+                for seat, places in view.queues.items()
             }
             idle = self._find_idle(session, roles)
         members = session.last_members or session.members()
@@ -165,13 +166,8 @@ class StatusSurvey:
             _ONCE_S if self._is_once else _IDLE_S,
             services=roles.service_seats,
             running=self._view.renewed,
-            unattended={seat for seat, role in roles.role_of.items() if self._has_empty_queue(role)},
+            unattended={seat for seat, role in roles.role_of.items() if self.waiting.get(role) == []},
         )
-
-    def _has_empty_queue(self, role: str) -> bool:
-        """Return whether no standby would even try to take over. An unfit one that is in the queue would."""
-        view = self._view
-        return role in view.queues and all(node in view.drained for node in view.places(role))
 
     def _pin_of(self, session: Session, seat: str, listed: Mapping[str, Tenure]) -> Pin | None:
         """Return the seat's pin. Each pin costs one query, for its reason. Raises NoQuorum."""

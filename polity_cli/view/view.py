@@ -101,12 +101,13 @@ class View(_ViewFields):
                     first.setdefault(place.node, place)
         return first
 
-    def work(self, seat: str) -> dict[str, list[WorkReport]]:
+    def work(self, seat: str) -> Mapping[str, Sequence[WorkReport]]:
         """Return what each node reports about the seat's role. A node can have several runs of one role."""
-        by_node: dict[str, list[WorkReport]] = {}
-        for name in self.names_of(seat):
-            for node, work in self._work.get(name, ()):
-                by_node.setdefault(node, []).append(work)
+        role = self.role_of(seat)
+        by_node = dict(self._work.get(role, {}))
+        if seat != role:
+            for node, runs in self._work.get(seat, {}).items():
+                by_node[node] = [*by_node.get(node, ()), *runs]
         return by_node
 
     def jobs_with(self, seat: str) -> Mapping[str, Collection[str]]:
@@ -131,9 +132,9 @@ class View(_ViewFields):
         return holders
 
     @cached_property
-    def _work(self) -> Mapping[str, Sequence[tuple[str, WorkReport]]]:
-        by_role = defaultdict(list)
+    def _work(self) -> Mapping[str, Mapping[str, Sequence[WorkReport]]]:
+        by_role: dict[str, dict[str, list[WorkReport]]] = defaultdict(dict)
         for node, report in self.reports.items():
             for work in report.work:
-                by_role[work.role].append((node, work))
+                by_role[work.role].setdefault(node, []).append(work)
         return by_role
