@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.machines import double_mount, events, lio, mirror, nfs, san_events
+from tests.machines import double_mount, events, lio, mirror, mirror_disks, nfs, san_events
 
 _TABLES: list[dict[Any, Any]] = [
     events.EVENTS,
@@ -14,6 +14,7 @@ _TABLES: list[dict[Any, Any]] = [
     lio.EVENTS,
     double_mount.EVENTS,
     mirror.EVENTS,
+    mirror_disks.EVENTS,
 ]
 
 NAMES = {

@@ -7,6 +7,7 @@ import re
 import time
 from collections.abc import Callable
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 from tests.hosts import recipe_pages
@@ -17,9 +18,9 @@ from tests.machines.monitoring import Monitoring
 from tests.machines.site import Machine, Site, until
 from tests.machines.trial import PostgreSQL
 
-_LINK = 2
+LINK = 2
 """The network card of DRBD."""
-_DATA = "/var/lib/postgresql"
+DATA = "/var/lib/postgresql"
 _DRIVER = "/sys/bus/virtio/drivers/virtio_blk"
 
 
@@ -39,26 +40,37 @@ class Mirror(PostgreSQL):
 
     def make_half(self, machine: Machine, prompt: str) -> None:
         section = self.section("Make the mirror")
-        machine.do(f"test ! -d {_DATA}-15.old || mv {_DATA}-15.old {_DATA}/15")
-        machine.write("/etc/drbd.d/r0.res", section.partition("```text\n")[2].partition("```")[0].encode())
+        machine.do(f"test ! -d {DATA}-15.old || mv {DATA}-15.old {DATA}/15")
+        resource = section.partition("```text\n")[2].partition("```")[0]
+        machine.write("/etc/drbd.d/r0.res", self.adapted(resource).encode())
         for line in re.findall(rf"^\S*{prompt}\S* # (.+)$", section, re.MULTILINE):
-            machine.do(line)
+            machine.do(self.adapted(line))
 
     def check_fence(self) -> None:
         """Checks that the mirror has healed, and compares the disks from outside."""
         self.wait(lambda: self.mirror().get("state") == "in_sync", "a whole mirror", every_s=3)
-        sectors = int(self.holder.do(f"fsfreeze --freeze {_DATA}; cat /sys/block/drbd0/size"))
+        sectors = int(self.holder.do(f"fsfreeze --freeze {DATA}; cat /sys/block/drbd0/size"))
         try:
-            run("cmp", f"--bytes={512 * sectors}", self.holder.own_disk, self.standby.own_disk)
+            run("cmp", f"--bytes={512 * sectors}", *map(self.backing_file, self.site.machines))
         finally:
-            self.holder.do(f"fsfreeze --unfreeze {_DATA}")
+            self.holder.do(f"fsfreeze --unfreeze {DATA}")
+
+    def backing_file(self, machine: Machine) -> Path:
+        """Returns a file with the contents of the disk below DRBD."""
+        return machine.own_disk
+
+    def release_disk(self, machine: Machine) -> None:
+        machine.do("drbdadm down r0; rm -f /var/lib/drbd/*.lkbd")
+        _erase(machine)
 
     def finish(self) -> str:
-        return super().finish().replace("never on both machines", "no reset, equal copies")
+        verdict = super().finish()
+        self.site.on_both(self.release_disk)
+        return verdict.replace("never on both machines", "no reset, equal copies")
 
     def check_disk(self) -> None:
         for machine in self.site.machines:
-            run("e2fsck", "-fn", machine.own_disk)
+            run("e2fsck", "-fn", self.backing_file(machine))
 
     def verdict(self) -> dict[str, Any]:
         answer = json.loads(self.site.try_polity("status --json").stdout)
@@ -107,7 +119,7 @@ class Mirror(PostgreSQL):
         self.ride_out(lambda: machine.do(unbind), f"has lost its disk on {machine.name}")
 
     def lose_link(self) -> None:
-        self.ride_out(lambda: self.holder.cut_cable(_LINK), f"only current copy is on {self.holder.name}")
+        self.ride_out(lambda: self.holder.cut_cable(LINK), f"only current copy is on {self.holder.name}")
 
     def expect_no_drain(self, machine: Machine) -> None:
         assert "only current copy" in self.site.try_polity(f"drain {machine.name} --timeout 8").stderr
@@ -138,7 +150,7 @@ def link(trial: Mirror) -> None:
     trial.lose_link()
     trial.expect_no_drain(trial.holder)
     trial.standby.do("! drbdadm primary r0")
-    trial.holder.mend_cable(_LINK)
+    trial.holder.mend_cable(LINK)
 
 
 def link_then_holder(trial: Mirror) -> None:
@@ -147,23 +159,23 @@ def link_then_holder(trial: Mirror) -> None:
     trial.expect_block()
     trial.holder.switch_on()
     trial.client.wait_for_commits()  # it needs no peer
-    trial.holder.mend_cable(_LINK)
+    trial.holder.mend_cable(LINK)
 
 
 def isolated_holder(trial: Mirror) -> None:
     """Its writes freeze, and it must stop without any answer."""
     trial.holder.cut_cable()
-    trial.holder.cut_cable(_LINK)
-    _outlast_old_holder(trial, lambda: None)
-    trial.holder.mend_cable(_LINK)
+    trial.holder.cut_cable(LINK)
+    outlast_old_holder(trial, lambda: None)
+    trial.holder.mend_cable(LINK)
 
 
 def paused_holder(trial: Mirror) -> None:
     trial.holder.pause()
-    _outlast_old_holder(trial, trial.holder.resume)
+    outlast_old_holder(trial, trial.holder.resume)
 
 
-def _outlast_old_holder(trial: Mirror, wake: Callable[[], object]) -> None:
+def outlast_old_holder(trial: Mirror, wake: Callable[[], object]) -> None:
     """Both have a mount for a while, each of its own copy."""
     with trial.overlapping():
         trial.expect_take_over()
@@ -176,16 +188,16 @@ def stuck_holder(trial: Mirror) -> None:
     """It cannot unmount, and its kernel keeps the link, so the standby has to cut it."""
     events.pin_mount(trial)
     trial.holder.cut_cable()
-    _outlast_old_holder(trial, lambda: trial.holder.do("losetup --detach-all"))
+    outlast_old_holder(trial, lambda: trial.holder.do("losetup --detach-all"))
 
 
 def holder_loses_power(trial: Mirror) -> None:
     """On a direct cable, the standby also loses the carrier, and with it the address."""
     trial.holder.pull_plug()
-    trial.standby.do(f"ip link set eth{_LINK} down; ip address flush eth{_LINK}")
+    trial.standby.do(f"ip link set eth{LINK} down; ip address flush eth{LINK}")
     trial.expect_take_over()
     trial.client.wait_for_commits()
-    trial.standby.do(f"ip link set eth{_LINK} up")
+    trial.standby.do(f"ip link set eth{LINK} up")
 
 
 def holder_loses_disk(trial: Mirror) -> None:
@@ -206,10 +218,10 @@ def standby_loses_disk(trial: Mirror) -> None:
 
 
 def _begin_slow_resync(trial: Mirror) -> None:
-    trial.holder.do(f"dd if=/dev/urandom of={_DATA}/ballast bs=1M count=20 conv=fsync")
+    trial.holder.do(f"dd if=/dev/urandom of={DATA}/ballast bs=1M count=20 conv=fsync")
     for machine in trial.site.machines:  # they swap their rates when they connect
         machine.do("drbdsetup disk-options 0 --c-max-rate=250k")
-    trial.holder.mend_cable(_LINK)
+    trial.holder.mend_cable(LINK)
     trial.expect_problem("is catching up")
     trial.wait(lambda: trial.mirror()["percent"] > 5, "some progress")
     trial.standby.do("grep SyncTarget /proc/drbd")
@@ -233,8 +245,8 @@ def page_metrics_and_messages(trial: Mirror) -> None:
 def nfs_through_own_address(trial: Mirror) -> None:
     """The client still reaches the deposed holder, whose kernel must not confirm the frozen write."""
     add = recipe_pages.commands(trial.page, "Set it up")[-1].replace(" --ip", " nfs-server --ip")
-    export = f"echo '{_DATA}/files *(rw,sync,no_subtree_check,fsid=0)' >/etc/exports"
-    trial.holder.do(f"install -d -o nobody {_DATA}/files")
+    export = f"echo '{DATA}/files *(rw,sync,no_subtree_check,fsid=0)' >/etc/exports"
+    trial.holder.do(f"install -d -o nobody {DATA}/files")
     trial.site.polity("pause db --timeout 200")
     trial.site.on_both(lambda machine: machine.do(f"{export}; {add} --lease {trial.lease_s} --timeout 200"))
     trial.site.polity("resume db")
@@ -248,7 +260,7 @@ def nfs_through_own_address(trial: Mirror) -> None:
     trial.start_clock()
     isolated_holder(trial)
     synced = client.do("cat /run/synced; systemctl kill --signal=KILL writer; umount -fl /mnt").split()
-    lost = set(synced) - set(client.do(f"tr -d ' \\0' <{_DATA}/files/orders").split())
+    lost = set(synced) - set(client.do(f"tr -d ' \\0' <{DATA}/files/orders").split())
     assert not lost, f"{len(lost)} of {len(synced)} synced writes are lost"
     trial.report(f"none of {len(synced)} synced writes lost")
 
@@ -284,7 +296,7 @@ def accepted_loss(trial: Mirror) -> None:
     assert f"all that {trial.holder.name} has written" in trial.standby.do(f"! {accept}")
     trial.standby.do(f"{accept} --yes")
     trial.expect_take_over()
-    trial.holder.mend_cable(_LINK)
+    trial.holder.mend_cable(LINK)
 
 
 def wrong_settings(trial: Mirror) -> None:
