@@ -1,4 +1,4 @@
-"""The recipe for a mirrored disk, and its events. Both machines become voters, so this trial comes last."""
+"""The recipe for a mirrored disk, and its events. Both machines become voters, so these tests come last."""
 
 from __future__ import annotations
 
