@@ -18,7 +18,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
-from polity_cli.maintenance.pin_cases import unpin_words
+from polity_cli.maintenance.pin_cases import Case, running_service, unpin_words
 from polity_cli.maintenance.refusals import refusal, warning
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
@@ -28,7 +28,6 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
-from polity_cli.view.progress import progress
 from polity_cli.view.reader import Depth, read_queue_view, read_view
 from polity_cli.view.standbys import waiting
 from polity_cli.wire.report import Phase
@@ -158,7 +157,7 @@ class Pause:
         """
         if not _has_given_way_to_pin(session, self.role, soon()):
             return False
-        if progress(read_view(session, [self.role], depth=Depth.PROGRESS), self.role).is_up:
+        if running_service(Case(read_view(session, [self.role], depth=Depth.PROGRESS), self.role)):
             pins.check_unpinned(session, self.role, soon())
         return True
 

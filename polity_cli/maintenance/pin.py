@@ -3,7 +3,7 @@
 Each command changes the work lock, and then waits until the holder reports that it has acted on that term.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -14,27 +14,32 @@ from polity_cli.client.seats import seat_name, split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.tenure import VACANT, Tenure, check_role
+from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.maintenance import pin_cases
 from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
-from polity_cli.maintenance.pin_cases import AT_WORK, WAIT_FOR_NODE, Case, supervisors_of, unpin_words
+from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE, Case, changing_hands
 from polity_cli.run import disk_pins, pins
+from polity_cli.run.work_lock import is_in_use, node_with_work
+from polity_cli.view.objections import objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.reader import Depth, read_view
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.mirrors import has_mirror
-from polity_cli.wire.report import Origin, Phase, WorkReport
+from polity_cli.wire.report import Origin, Phase
 
 
 class Pinning:
     """Pins all seats of these roles, or all services that run. `nodes` has the node of each pinned seat.
 
-    A named service that fails or is paused gets a disk pin, `on` that node if one is given.
+    A named service that is down gets a disk pin, `on` that node if one is given.
     """
 
     def __init__(self, roles: Sequence[str], reason: str, on: str | None = None) -> None:
         self.nodes: dict[str, str] = {}
         self.disk_pins: set[str] = set()
+        """The seats whose disk was seen mounted with no service running."""
         self.warnings: list[str] = []
         self._roles = [check_role(role) for role in roles]
         self._reason = reason
@@ -43,6 +48,8 @@ class Pinning:
         self._left_out: dict[str, str] = {}
         """Why each of these seats needs no pin."""
         self._requested: set[str] = set()
+        self._unhealthy: set[str] = set()
+        """The seats that were not up when they were pinned. Under a pin, no health check shows that."""
 
     def run(self, patience: Patience) -> None:
         """Return when each holder has dropped its deadline. Raises PolityError."""
@@ -64,7 +71,7 @@ class Pinning:
     def _pin_all(self, session: Session) -> Obstacle | None:
         """Check every seat first, so that a refusal changes nothing."""
         self._left_out = {}
-        cases = [_case_of(session, seat) for seat in self._seats if seat not in self.nodes]
+        cases = _read_cases(session, [seat for seat in self._seats if seat not in self.nodes])
         plans = [self._plan(session, case) for case in cases]
         wanted = {split_seat(seat)[0] for seat in self._seats if seat not in self._left_out}
         for role in self._roles:
@@ -76,27 +83,29 @@ class Pinning:
 
     def _plan(self, session: Session, case: Case) -> Obstacle | Callable[[], Obstacle | None] | None:
         """Return what a seat waits for, or its next step, or None if it is left out. Raises StillWorking."""
-        why_idle = "" if case.lock.is_pinned else pin_cases.why_idle(session, case)
+        why_idle = "" if case.lock.is_pinned else pin_cases.why_idle(case)
         is_only_seat = case.seats == 1 and case.seat in self._roles
         if why_idle and not is_only_seat:
             self._left_out[case.seat] = why_idle
             return None
-        pin_cases.check_lock_is_heeded(session, case)
+        pin_cases.check_lock_is_heeded(case)
         if case.lock.is_pinned:
             if self._on not in (None, case.lock.holder):
                 raise pins.refusal(case.seat, pins.Pin(str(case.lock.holder)))
-            return partial(self._confirm, session, case)
+            return partial(self._confirm, case)
         if not why_idle:
-            return pin_cases.obstacle_to_pin(session, case, self._on) or partial(self._pin, session, case)
-        node = pin_cases.node_for_disk(session, case, self._on)
-        return pin_cases.obstacle_to_request(session, case) or partial(self._request, session, case, node)
+            return _obstacle_to_pin(session, case, self._on) or partial(self._pin, session, case)
+        node = pin_cases.node_for_disk(case, self._on, session.node)
+        return _obstacle_to_request(session, case) or partial(self._request, session, case, node)
 
     def _pin(self, session: Session, case: Case) -> Obstacle | None:
+        if not case.progress.is_up:
+            self._unhealthy.add(case.seat)
         outcome = pins.pin(session, lock_of(case.seat), case.lock, self._reason, soon())
         lock = decided(session, Purpose.TRANSFER, case.seat, outcome)
         if not lock.is_pinned or lock.holder != case.lock.holder:
-            return case.changing_hands
-        return self._confirm(session, case._replace(lock=lock))
+            return changing_hands(case.seat)
+        return self._confirm(_read_holder(session, case.seat, case.role, lock)._replace(log=case.log))
 
     def _request(self, session: Session, case: Case, node: str) -> Obstacle:
         seat = case.seat
@@ -106,23 +115,40 @@ class Pinning:
             decided(session, Purpose.TRANSFER, seat, outcome)
         return Obstacle(f"{node} has not taken {seat} yet", hint=WAIT_FOR_NODE)
 
-    def _confirm(self, session: Session, case: Case) -> Obstacle | None:
-        """Note the seat as pinned, once its node has acted on the pin."""
+    def _confirm(self, case: Case) -> Obstacle | None:
+        """Record the seat as pinned once its node reports all that this form of the command promises."""
         seat = case.seat
-        node = str(case.lock.holder)
-        if not _is_in_force(session, seat, case.lock):
+        if not pin_cases.is_in_force(case):
             return Obstacle(
                 f"the holder of {seat} has not confirmed the pin",
                 hint=WAIT_FOR_NODE + ". Until `polity unpin`, no other node takes over",
             )
-        if disk_pins.is_disk_pin(case.lock) and self._roles:
-            work = _holder_report(session, seat, case.lock)
-            if obstacle := _await_disk(case, work):
+        is_for_repair = seat in self._roles and pin_cases.is_for_repair(case, self._on)
+        if is_for_repair:
+            pin_cases.check_service_is_off(case)
+        if is_for_repair or (seat in self._roles and disk_pins.is_disk_pin(case.lock)):
+            if obstacle := pin_cases.obstacle_to_disk(case):
                 return obstacle
-            if work.phase != Phase.UP:
+            if not (case.progress.is_up or pin_cases.running_service(case)):
                 self.disk_pins.add(seat)
-        self.nodes[seat] = node
+        if seat not in self.disk_pins:
+            self.warnings.extend(self._state_warnings(case))
+        self.nodes[seat] = str(case.lock.holder)
         return None
+
+    def _state_warnings(self, case: Case) -> Iterator[str]:
+        """Warn if the user may expect a pinned service to be up and it is not, or the other way round."""
+        node = case.lock.holder
+        if not case.progress.is_up:
+            unit = case.holder_report.missing_layer or case.seat
+            yield f"{unit} is not up on {node}, and under the pin polity starts nothing"
+        is_failing = case.seat in self._unhealthy or pin_cases.keeps_failing(case)
+        may_expect_disk = is_failing or self._on or disk_pins.is_disk_pin(case.lock)
+        if may_expect_disk and (unit := pin_cases.running_service(case)):
+            yield (
+                f"{unit} is still running on {node}. Before you work on its data, "
+                f"run `systemctl stop {shell_word(unit)}` there"
+            )
 
     def _withdraw_requests(self, session: Session) -> None:
         for seat in self._requested:
@@ -133,7 +159,7 @@ class Pinning:
     def _find_risks(self, session: Session) -> None:
         reports = read_reports(session, set(self.nodes.values()), fresh_s=None, deadline=soon())
         pinned = {split_seat(seat)[0] for seat in self.nodes}
-        self.warnings = [
+        self.warnings += [
             f"{seat} {why}, and is not pinned"
             for seat, why in self._left_out.items()
             if split_seat(seat)[0] not in pinned
@@ -145,30 +171,24 @@ class Pinning:
                         f"if {node} loses both the quorum and the other half of its mirror, the writes of "
                         f"{work.role} freeze until one of them is back"
                     )
-                if work.fence == Fence.WATCHDOG and work.phase in AT_WORK and not work.is_pinned:
+                is_armed = work.fence == Fence.WATCHDOG and work.phase in (Phase.STARTING, Phase.UP)
+                if is_armed and not work.is_pinned:
                     self.warnings.append(f"{work.role} is not pinned, and its fence can still reset {node}")
-                elif work.phase == Phase.STARTING and work.role in pinned - self.disk_pins:
-                    unit = work.missing_layer or work.role
-                    self.warnings.append(
-                        f"{unit} is not up on {node}, and under the pin polity starts nothing"
-                    )
 
 
-def _await_disk(case: Case, work: WorkReport) -> Obstacle | None:
-    """Return an obstacle until all mounts are there. Raises StillWorking, and leaves the pin for a repair."""
-    node = case.lock.holder
-    if work.lock_term != case.lock.term:
-        return case.changing_hands
-    if not work.missing_layer:
-        return None
-    text = f"{case.seat} is pinned to {node}, but {work.missing_layer} is not up"
-    if not work.is_down:
-        return Obstacle(f"{text} yet", hint=WAIT_FOR_NODE)
-    raise StillWorking(
-        text,
-        hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node has the disk "
-        f"until `{unpin_words(case.seat)}`, so you can repair it there, and start that unit",
-    )
+def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle | None:
+    """Return what the pin of a running service must wait for. The voters must confirm its node's lease."""
+    if obstacle := pin_cases.obstacle_to_pin(case, on):
+        return obstacle
+    return None if is_in_use(session, lock_of(case.seat), case.lock, soon()) else changing_hands(case.seat)
+
+
+def _obstacle_to_request(session: Session, case: Case) -> Obstacle | None:
+    """Return an obstacle while the service may still be on some node. The supervisor would wait too."""
+    if node := node_with_work(session, lock_of(case.seat), case.lock, soon()):
+        return blocked(case.seat, node)
+    waits = ruling(Operation.PIN, objections(case.view, case.seat)).waits
+    return blocked(case.seat, waits[0].node) if waits else None
 
 
 class Unpinning:
@@ -196,30 +216,31 @@ class Unpinning:
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
         """End a request, restore a pause, and end the pin. In this order, no service starts in between."""
-        changing_hands = Obstacle(f"{seat} is changing hands", hint=WAIT_FOR_NODE)
         role = _settled(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)
             role = decided(session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, soon()))
             if disk_pins.is_request(role):
-                return changing_hands
+                return changing_hands(seat)
         name = lock_of(seat)
         lock = _settled(session, name)
         if disk_pins.suspends_pause(lock) and not role.is_paused:
             outcome = disk_pins.restore_pause(session, seat, role, soon())
             role = decided(session, Purpose.TRANSFER, seat, outcome)
             if not role.is_paused:
-                return changing_hands
+                return changing_hands(seat)
         if lock.is_pinned:
             self.nodes[seat] = str(lock.holder)
             lock = decided(session, Purpose.TRANSFER, seat, pins.unpin(session, name, lock, soon()))
         if role.is_paused:
             self.paused.add(seat)
-        return None if lock.is_vacant else self._await_holder(session, seat, lock)
+        return None if lock.is_vacant else self._await_holder(_read_holder(session, seat, role, lock))
 
-    def _await_holder(self, session: Session, seat: str, lock: Tenure) -> Obstacle | None:
-        work = _holder_report(session, seat, lock)
-        if not lock.is_pinned and work.lock_term == lock.term:
+    def _await_holder(self, case: Case) -> Obstacle | None:
+        seat = case.seat
+        lock = case.lock
+        work = case.holder_report
+        if not lock.is_pinned and pin_cases.is_in_force(case):
             return None
         if work.is_pinned or lock.ends_pin:
             self.nodes[seat] = str(lock.holder)  # an earlier command may have begun this
@@ -239,7 +260,7 @@ def _known_name(session: Session, role: str) -> str:
     name, outcome = session.who_is_meant(role, deadline=soon())
     if answered(name, outcome, session.electorate()).is_unused:
         raise never_held(name)
-    if session.tenure_of(lock_of(name), deadline=soon()).is_unused and not supervisors_of(session, name):
+    if session.tenure_of(lock_of(name), deadline=soon()).is_unused and not _has_supervisor(session, name):
         raise BadInput(
             f"{name} has no work lock, so it cannot be pinned",
             hint="only a service of `polity service add` has one, once it has run with this version",
@@ -247,30 +268,40 @@ def _known_name(session: Session, role: str) -> str:
     return split_seat(name)[0]
 
 
+def _has_supervisor(session: Session, seat: str) -> bool:
+    view = read_view(session, [seat], depth=Depth.PROGRESS, all_nodes=True)
+    return bool(Case(view, seat).supervisors)
+
+
 def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
-    """Return the seats of these roles, or else of all ties. Before its first start, a seat has no lock."""
+    """Return the seats of these roles, or of all managed services. A seat has no lock until it starts."""
     tenures = session.holders(deadline=soon())
-    seats = {seat for seat in tenures if not tenures.get(lock_of(seat), VACANT).is_vacant}
+    view = read_view(session, roles or None, depth=Depth.PROGRESS, all_nodes=True, registers=tenures)
+    seats = {seat for seat in tenures if not view.lock(seat).is_vacant}
     seats |= {seat for seat, role in tenures.items() if lock_of(seat) in tenures and not role.is_vacant}
-    for report in read_reports(session, roles=roles or None, fresh_s=None, deadline=soon()).values():
+    for report in view.reports.values():
         for work in report.work:
             if work.origin == Origin.TIE and work.is_running:
                 seats.update(seat_name(work.role, number + 1) for number in range(work.seats))
     return sorted({*roles, *(seat for seat in seats if not roles or split_seat(seat)[0] in roles)})
 
 
-def _case_of(session: Session, seat: str) -> Case:
-    role = session.tenure_of(seat, deadline=soon())
-    return Case(seat, role, _settled(session, lock_of(seat)), supervisors_of(session, seat))
+def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
+    """Read one view for these seats, in which the work locks are settled."""
+    registers = session.holders(deadline=soon())
+    logs = {}
+    for seat in seats:
+        registers[seat] = session.tenure_of(seat, deadline=soon())
+        registers[lock_of(seat)] = _settled(session, lock_of(seat))
+        logs[seat] = session.tenures(seat, current=registers[seat], deadline=soon())
+    view = read_view(session, seats, depth=Depth.STANDBYS, all_nodes=True, registers=registers)
+    return [Case(view, seat, logs[seat]) for seat in seats]
 
 
-def _is_in_force(session: Session, seat: str, lock: Tenure) -> bool:
-    return _holder_report(session, seat, lock).lock_term == lock.term
-
-
-def _holder_report(session: Session, seat: str, lock: Tenure) -> WorkReport:
-    node = str(lock.holder)
-    return supervisors_of(session, seat, [node]).get(node, WorkReport())
+def _read_holder(session: Session, seat: str, role: Tenure, lock: Tenure) -> Case:
+    """Read the holder's report after a change of the work lock."""
+    registers = {seat: role, lock_of(seat): lock}
+    return Case(read_view(session, [seat], depth=Depth.PROGRESS, registers=registers), seat)
 
 
 def _settled(session: Session, name: str) -> Tenure:

@@ -1,129 +1,159 @@
-"""What `polity pin` finds on a seat, and whether it may pin that now."""
+"""Decides from a view whether `polity pin` can pin a seat, and whether a pin gives what was asked for.
 
-from collections.abc import Mapping
+A running service is pinned where it is. A service that is down gets a *disk pin*, under which one node mounts
+the disk without starting the service (`run/disk_pins.py`). These functions are pure.
+"""
+
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports
 from polity_cli.client.seats import split_seat
-from polity_cli.client.session import Session
-from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.consensus.history import unhealthy_spell
+from polity_cli.consensus.history import HistoryEntry, unhealthy_spell
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import StillWorking
-from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.patience import Obstacle, blocked, soon
-from polity_cli.run import disk_pins, pins
-from polity_cli.run.work_lock import is_in_use, node_with_work, strays
+from polity_cli.hints import WAIT_LONGER
+from polity_cli.maintenance.patience import Obstacle
+from polity_cli.run import disk_pins
+from polity_cli.view.objections import Concern, Objection, target_objections
+from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.progress import ProgressState, ServiceProgress, progress
+from polity_cli.view.view import View
 from polity_cli.wire.report import STEADY_S, Origin, Phase, WorkReport
 
-AT_WORK = (Phase.STARTING, Phase.UP)
 WAIT_FOR_NODE = WAIT_LONGER + "; `polity status` shows what the node does"
+_RECOVERED_S = 60.0
+"""After repeated failures, a service has to stay up at least this long before it counts as healthy."""
 
 
 class Case(NamedTuple):
-    """`supervisors` has the report of each node on which the seat's supervisor runs."""
+    """One seat in a view. `log` has its latest terms, newest first."""
 
+    view: View
     seat: str
-    role: Tenure
-    lock: Tenure
-    supervisors: Mapping[str, WorkReport]
+    log: Sequence[HistoryEntry] = ()
 
     @property
-    def changing_hands(self) -> Obstacle:
-        return Obstacle(f"{self.seat} is changing hands", hint=WAIT_FOR_NODE)
+    def role(self) -> Tenure:
+        return self.view.tenure(self.seat)
+
+    @property
+    def lock(self) -> Tenure:
+        return self.view.lock(self.seat)
+
+    @property
+    def progress(self) -> ServiceProgress:
+        return progress(self.view, self.seat)
+
+    @property
+    def supervisors(self) -> dict[str, WorkReport]:
+        """The report of each node on which the seat's supervisor is running."""
+        return {
+            node: work
+            for node, runs in self.view.work(self.seat).items()
+            for work in runs
+            if work.is_running and work.origin == Origin.TIE
+        }
+
+    @property
+    def holder_report(self) -> WorkReport:
+        """The report of the node that has the work lock. It is empty if that node has not answered."""
+        return self.supervisors.get(str(self.lock.holder), WorkReport())
 
     @property
     def seats(self) -> int:
         return max((work.seats for work in self.supervisors.values()), default=1)
 
 
-def supervisors_of(session: Session, seat: str, nodes: list[str] | None = None) -> dict[str, WorkReport]:
-    """Return the reports of the seat's supervisors on these nodes, or else on all."""
-    reports = read_reports(session, nodes, roles=[seat, split_seat(seat)[0]], fresh_s=None, deadline=soon())
-    return {
-        node: work
-        for node, report in reports.items()
-        for work in report.work
-        if work.is_running and work.origin == Origin.TIE
-    }
+def changing_hands(seat: str) -> Obstacle:
+    return Obstacle(f"{seat} is changing hands", hint=WAIT_FOR_NODE)
 
 
-def why_idle(session: Session, case: Case) -> str:
-    """Return why a seat is neither at work nor on its way to a node, or ""."""
+def why_idle(case: Case) -> str:
+    """Return why a service is neither running nor about to start, or an empty string."""
     if disk_pins.is_pause_or_its_request(case.role):
         return "is paused"
-    if disk_pins.is_request(case.role) or _keeps_failing(session, case):
+    if disk_pins.is_request(case.role) or (case.role.is_vacant and keeps_failing(case)):
         return "fails again and again"
     if not case.lock.is_vacant or case.role.is_leased:
         return ""
-    if split_seat(case.seat)[1] <= case.seats and any(_may_take(session, case, n) for n in case.supervisors):
+    _, number = split_seat(case.seat)
+    if number <= case.seats and any(_objection_to(case, node) is None for node in case.supervisors):
         return ""
     return "runs on no node"
 
 
-def _keeps_failing(session: Session, case: Case) -> bool:
-    """Return whether the standbys wait before their next try. After one failure the service only moves."""
-    if not case.role.is_vacant:
+def keeps_failing(case: Case) -> bool:
+    """Return whether the service has failed repeatedly and has not recovered. One failure only moves it."""
+    failures = unhealthy_spell(case.log)
+    if len(failures) < 2:
         return False
-    log = session.tenures(case.seat, current=case.role, deadline=soon())
-    spell = unhealthy_spell(log)
-    return len(spell) > 1 and spell[0] == log[0]
+    latest, previous, *_ = failures
+    if case.role.is_vacant:
+        return latest.term == case.role.term
+    recovered_s = max(_RECOVERED_S, 2 * (latest.at - previous.at))
+    has_recovered = case.progress.is_up and case.progress.for_s > recovered_s
+    return latest.term == case.role.term - 1 and not has_recovered
 
 
-def _may_take(session: Session, case: Case, node: str) -> bool:
-    work = case.supervisors[node]
-    if work.phase in AT_WORK:
-        return work.seat == case.seat
-    return work.phase in (Phase.STANDBY, Phase.STOPPING) and not _is_drained(session, node)
-
-
-def _is_drained(session: Session, node: str) -> bool:
-    return not session.tenure_of(mark_of(node), deadline=soon()).is_vacant
-
-
-def check_lock_is_heeded(session: Session, case: Case) -> None:
-    """Raise StillWorking if another node might start the work without the lock."""
-    others = pins.contenders(session, case.seat, soon()) - {case.lock.holder}
-    if ignorers := pins.lock_ignorers(session, case.seat, others, soon()):
+def check_lock_is_heeded(case: Case) -> None:
+    """Raise StillWorking if another node might start the service without its lock, as `polity run` does."""
+    view, seat, _ = case
+    contenders = set(view.alive) - {case.lock.holder}
+    if view.role_of(seat) in view.queues:  # voters of early versions have no queues
+        contenders &= {case.role.holder, *view.places(seat)}
+    origins = {node: {work.origin for work in runs} for node, runs in view.work(seat).items()}
+    if unsafe := sorted(node for node in contenders if origins.get(node) != {Origin.TIE}):
         raise StillWorking(
-            f"{case.seat} cannot be pinned: {', '.join(ignorers)} might start it in spite of a pin",
+            f"{seat} cannot be pinned: {', '.join(unsafe)} might start it in spite of a pin",
             hint="each node that stands by needs `polity service add`, a current version and a running agent",
         )
 
 
-# A service that is at work
+# A service that is running
 
 
-def obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle | None:
-    """Return what a pin must wait for. Raises StillWorking if waiting would not help."""
-    seat, role, lock, supervisors = case
-    if lock.holder is None:
-        return case.changing_hands
-    work = supervisors.get(lock.holder)
-    if work is None:
-        return Obstacle(
-            f"{lock.holder} does not report on {seat}", hint="a pin needs `polity agent` on the holder"
-        )
-    if not work.can_reload:
-        raise _too_old(seat, lock.holder)
-    is_at_work = role.holder == lock.holder and work.phase in AT_WORK
-    if not (is_at_work and is_in_use(session, lock_of(seat), lock, soon())):
-        return case.changing_hands
-    is_elsewhere = on not in (None, lock.holder)
-    # A pin would leave the later members down. And a start that fails frees the role for another node.
-    if (work.is_starting or is_elsewhere) and work.phase_s < STEADY_S:
-        return Obstacle(f"{seat} is starting on {lock.holder}", hint=WAIT_FOR_NODE)
-    if is_elsewhere:
+def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
+    """Return what a pin of a running service must wait for. Raises StillWorking if waiting would not help."""
+    seat = case.seat
+    node = case.lock.holder
+    if node is None:
+        return changing_hands(seat)
+    if node not in case.supervisors:
+        return Obstacle(f"{node} does not report on {seat}", hint="a pin needs `polity agent` on the holder")
+    if not case.holder_report.can_reload:
+        raise _too_old(seat, node)
+    now = case.progress
+    if case.role.holder != node or now.work is None or now.work.phase not in (Phase.STARTING, Phase.UP):
+        return changing_hands(seat)
+    # A pin during a start would leave the later units down. And if the start fails, a disk pin is possible.
+    if now.for_s < STEADY_S and (now.state is ProgressState.STARTING or on or keeps_failing(case)):
+        return Obstacle(f"{seat} is starting on {node}", hint=WAIT_FOR_NODE)
+    if on not in (None, node):
         raise StillWorking(
-            f"{seat} runs on {lock.holder}, so it cannot be pinned to {on}",
-            hint=Hint(
-                "leave out --on, or first transfer or pause the service",
-                for_library="name no node, or first transfer or pause the service",
-            ),
+            f"{seat} runs on {node}, so it cannot be pinned to {on}",
+            hint=f"to pin it there, run `{_pin_words(seat)}`. Otherwise, first transfer or pause the service",
+        )
+    if is_for_repair(case, on):
+        raise StillWorking(
+            f"{seat} was not pinned: it is not healthy, but it is still running on {node}, "
+            "and a pin would not stop it",
+            hint=f"to mount the disk without the service, run `{_repair_words(seat, node)}`. "
+            f"To keep the service running, run `{_pin_words(seat)}`",
         )
     return None
+
+
+def is_for_repair(case: Case, on: str | None) -> bool:
+    """Return whether the user who named this seat expects its disk to be mounted without the service.
+
+    For a healthy service, --on only states where it is expected to be running.
+    """
+    if disk_pins.suspends_pause(case.lock):
+        return True
+    if on is None or case.seats > 1:
+        return False
+    return disk_pins.is_disk_pin(case.lock) or not case.progress.is_up or keeps_failing(case)
 
 
 def _too_old(seat: str, node: str) -> StillWorking:
@@ -133,31 +163,22 @@ def _too_old(seat: str, node: str) -> StillWorking:
     )
 
 
-# A service that fails or is paused
+# A service that is down
 
 
-def obstacle_to_request(session: Session, case: Case) -> Obstacle | None:
-    """Return an obstacle while earlier work may be left. The supervisor would wait for that too."""
-    if node := node_with_work(session, lock_of(case.seat), case.lock, soon()):
-        return blocked(case.seat, node)
-    for _, node in strays(session, [case.seat], soon()):
-        return blocked(case.seat, node)
-    return None
-
-
-def node_for_disk(session: Session, case: Case, on: str | None) -> str:
-    """Return the node that should get a disk pin, if possible this one. Raises StillWorking."""
-    nodes = [on] if on else sorted(case.supervisors, key=lambda n: (n != case.role.holder, n != session.node))
+def node_for_disk(case: Case, on: str | None, local_node: str) -> str:
+    """Return the node that should get a disk pin, preferably the local one. Raises StillWorking."""
+    preferred = sorted(case.supervisors, key=lambda node: (node != case.role.holder, node != local_node))
     refusals = []
-    for node in nodes:
-        refusal = _refusal_of(session, case, node)
+    for node in [on] if on else preferred:
+        refusal = _refusal_of(case, node)
         if refusal is None:
             return node
         refusals.append(refusal)
     raise refusals[0] if refusals else nothing_to_pin(case.seat)
 
 
-def _refusal_of(session: Session, case: Case, node: str) -> StillWorking | None:
+def _refusal_of(case: Case, node: str) -> StillWorking | None:
     work = case.supervisors.get(node)
     if work is None:
         why = "no supervisor reports from there"
@@ -167,26 +188,95 @@ def _refusal_of(session: Session, case: Case, node: str) -> StillWorking | None:
     elif work.phase == Phase.STOPPED:
         why = "somebody has stopped it there, so that node does not stand by"
         hint = f"while the role is paused, `systemctl start` of its service on {node} only lets it stand by"
-    elif work.phase in (Phase.UNFIT, Phase.BLOCKED):
-        why = work.why
-        hint = Hint(
-            f"run `polity doctor` on {node}, or choose another node with --on",
-            for_library=f"run `polity doctor` on {node}, or choose another node",
-        )
-    elif _is_drained(session, node):
-        why = "that node is drained"
-        hint = Hint(
-            "undrain it, or choose another node with --on", for_library="undrain it, or choose another node"
-        )
+    elif objection := _objection_to(case, node):
+        why = objection.detail
+        fix = "undrain it" if objection.concern is Concern.TARGET_DRAINED else "run `polity doctor` there"
+        hint = f"{fix}, or choose another node"
     else:
         return None
     return StillWorking(f"{case.seat} cannot be pinned to {node}: {why}", hint=hint)
+
+
+def _objection_to(case: Case, node: str) -> Objection | None:
+    """Return why the supervisor on a node would not take the seat.
+
+    A supervisor is briefly out of the queue before and after its own term, as it is right after a pause.
+    That is no reason to refuse it.
+    """
+    view, seat, _ = case
+    work = case.supervisors[node]
+    is_in_term = work.phase in (Phase.STARTING, Phase.UP, Phase.STOPPING) and work.seat == seat
+    is_rejoining = work.phase in (Phase.STANDBY, Phase.STOPPING) and node not in view.places(seat)
+    if (is_in_term or is_rejoining) and node not in view.drained:
+        return None
+    refusals = ruling(Operation.PIN, target_objections(view, seat, node)).refusals
+    return refusals[0] if refusals else None
+
+
+# A seat that is pinned
+
+
+def is_in_force(case: Case) -> bool:
+    """Return whether the holder has acted on the current term of the work lock."""
+    return case.holder_report.lock_term == case.lock.term
+
+
+def running_service(case: Case) -> str:
+    """Return a service that is running on top of the mounts of a pinned seat, or an empty string."""
+    work = case.holder_report
+    if work.running_service:
+        return work.running_service
+    # Supervisors of earlier versions report only whether all units are up.
+    last = work.members[-1] if work.members else ""
+    return last if case.progress.is_up and last.endswith(".service") else ""
+
+
+def check_service_is_off(case: Case) -> None:
+    """Raise StillWorking if a service is using the disk that the user is about to repair."""
+    if unit := running_service(case):
+        node = case.lock.holder
+        raise StillWorking(
+            f"{case.seat} is pinned to {node}, but {unit} is running there",
+            hint=f"before you work on its data, run `systemctl stop {shell_word(unit)}` on {node}, "
+            "and pin it again",
+        )
+
+
+def obstacle_to_disk(case: Case) -> Obstacle | None:
+    """Return an obstacle until the pinned node has all mounts and addresses, and no unit is starting.
+
+    Raises StillWorking if a mount is down. The pin then stays, so that the file system can be repaired.
+    """
+    node = case.lock.holder
+    work = case.holder_report
+    prefix = f"{case.seat} is pinned to {node}, but"
+    if work.missing_layer and work.is_down:
+        raise StillWorking(
+            f"{prefix} {work.missing_layer} is not up",
+            hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node has the "
+            f"disk until `{unpin_words(case.seat)}`, so you can repair it there, and start that unit",
+        )
+    if work.missing_layer:
+        return Obstacle(f"{prefix} {work.missing_layer} is not up yet", hint=WAIT_FOR_NODE)
+    if work.lacks_address:
+        return Obstacle(f"{prefix} its IP address is not configured yet", hint=WAIT_FOR_NODE)
+    if not (work.is_down or work.running_service or case.progress.is_up):
+        return Obstacle(f"{prefix} its units are still starting or stopping", hint=WAIT_FOR_NODE)
+    return None
 
 
 def nothing_to_pin(role: str) -> StillWorking:
     return StillWorking(
         f"{role} runs on no node, so there is nothing to pin", hint="`polity status` says why"
     )
+
+
+def _pin_words(seat: str) -> str:
+    return f"polity pin {shell_word(split_seat(seat)[0])}"
+
+
+def _repair_words(role: str, node: str) -> str:
+    return f"polity pause {shell_word(role)} && {_pin_words(role)} --on {shell_word(node)}"
 
 
 def unpin_words(seat: str) -> str:

@@ -145,6 +145,10 @@ class WorkReport(NamedTuple):
     """Under a pin: the first unit that is not up, among the mounts and the units before them."""
     is_unit_stopping: bool = False
     """Whether the holder waits for a `systemctl stop`. The phase is STARTING until that has finished."""
+    running_service: str = ""
+    """Under a pin: the first service after the mounts that is running, starting or stopping."""
+    lacks_address: bool = False
+    """Under a pin: whether a virtual IP is missing from its network interface."""
     seat: str = ""
     term: int = 0
     failure: str = ""

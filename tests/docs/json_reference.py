@@ -381,7 +381,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _more("warnings", "[text]", "the `--with` jobs that the pause interrupted"),
         _SECONDS,
     ),
-    "pin": (Key("outcome", "pinned"), Key("pins", "[pinned seat]"), _SECONDS),
+    "pin": (
+        Key("outcome", "pinned"),
+        Key("pins", "[pinned seat]"),
+        _more("disk_only", "[text]", "the named roles whose disk is mounted with no service running"),
+        _more("warnings", "[text]", "for example, that a service is still running, or is not pinned"),
+        _SECONDS,
+    ),
     "unpin": (
         Key("outcome", "unpinned|not_pinned"),
         Key("pins", "[pinned seat]", "those that ended"),

@@ -106,7 +106,7 @@ def a_pin_leaves_the_watchdog_armed(patch):
 
 @bug(_finds("G6", Incident(4.0, "n0", Kind.UNLINK, ("n1", "n2")), PIN))
 def a_pin_succeeds_before_the_holder_knows(patch):
-    patch.setattr(pin, "_is_in_force", lambda *_: True)
+    patch.setattr(pin_cases, "is_in_force", lambda *_: True)
 
 
 @bug(_finds("G1", PIN, _cut(7.0), UNPIN))
@@ -196,7 +196,7 @@ def a_disk_pin_forgets_the_pause(patch):
 
 @bug(_finds("G1", PAUSE, DISK_PIN, fences=("manual", "manual")))
 def a_disk_pin_waits_for_no_earlier_work(patch):
-    patch.setattr(pin_cases, "obstacle_to_request", lambda *_: None)
+    patch.setattr(pin, "_obstacle_to_request", lambda *_: None)
     patch.setattr(WorkLock, "_has_lapsed", lambda *_: True)
     patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())
 

@@ -21,7 +21,8 @@ TIMEOUT_S = 60.0
     short_help="Keep services on their nodes, even without a quorum.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: a service cannot be pinned, its holder has not confirmed the pin, or a mount has failed",
+        3: "no: a service cannot be pinned, its holder has not confirmed the pin, a mount has failed, "
+        "or the service is running on the disk that you asked for",
         4: "no node has ever held ROLE",
         6: "unknown: the quorum was lost meanwhile",
     },
@@ -34,7 +35,7 @@ TIMEOUT_S = 60.0
 @click.option(
     "--on",
     metavar="NODE",
-    help="The node for a service that fails or is paused. Default: this one, if it can.",
+    help="The node that mounts the disk of a paused or failing service. Default: this one, if it can.",
 )
 @reason_option
 @with_options(timeout=TIMEOUT_S)
@@ -45,8 +46,10 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
     running without a quorum, no other node starts it, and its fence resets nothing. Exits with 0 only once
     all of that holds.
 
-    If ROLE fails again and again, or is paused, one node gets the role and the mounts, and starts no service
-    that comes after them. So you can repair the data there.
+    To repair the data, run `polity pause ROLE` first. One node then gets the role and the mounts, and the
+    command exits with 0 only if no service that comes after the mounts is running. A service that is down
+    after repeated failures is pinned in the same way. A pin never stops a service, so --on refuses one that
+    is unhealthy but still running.
 
     If the node dies, no other node takes over: the role is blocked until you run `polity service unblock`.
     After a boot the pin is still there, and the services wait for you to start them, or for `polity unpin`.
@@ -64,7 +67,13 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
             + (", and its service is not started" if seat in work.disk_pins else "")
             for seat, node in work.nodes.items()
         ]
-        data = {"outcome": "pinned", "pins": pins_data(work.nodes), "seconds": invocation.seconds()}
+        data = {
+            "outcome": "pinned",
+            "pins": pins_data(work.nodes),
+            "disk_only": sorted(work.disk_pins),
+            "warnings": work.warnings,
+            "seconds": invocation.seconds(),
+        }
         return invocation.report(Answer(data, "\n".join(lines) or "no service runs, so nothing is pinned"))
 
 

@@ -86,6 +86,12 @@ class UnitSnapshot(NamedTuple):
         return next((unit for unit in self.definition.disk_layers if not is_running(self.states[unit])), "")
 
     @property
+    def running_service(self) -> str:
+        """The first service after the mounts that is not at rest, or ""."""
+        later = [unit for unit in self.definition.services if unit not in self.definition.disk_layers]
+        return next((unit for unit in later if not self._is_at_rest(unit)), "")
+
+    @property
     def is_stopped(self) -> bool:
         """Whether a named unit is down, and nothing is starting."""
         units = self.definition.units

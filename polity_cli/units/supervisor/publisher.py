@@ -167,7 +167,9 @@ class StatusPublisher:
 def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     """Return the fields of the report. `polity pin` and `polity unpin` wait for `lock_term`."""
     is_at_work = decision.state.mode in _AT_WORK
-    jobs = facts.members.snapshot.jobs if is_at_work and facts.members.snapshot else {}
+    is_pinned = decision.state.mode is Mode.PINNED
+    snapshot = facts.members.snapshot
+    jobs = snapshot.jobs if is_at_work and snapshot else {}
     fields: dict[str, object] = {
         "is_unit_stopping": "stop" in jobs.values(),
         "is_pinned": not decision.timers.has_deadline,
@@ -175,6 +177,8 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
         "without_mount": decision.showing.without_mount,
         "missing_layer": decision.showing.missing_layer,
+        "running_service": snapshot.running_service if is_pinned and snapshot else "",
+        "lacks_address": is_pinned and not facts.members.are_addresses_set,
         "is_down": decision.showing.is_down,
     }
     if facts.role.lease is not None:

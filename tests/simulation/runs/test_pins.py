@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.maintenance import pin_cases
+from polity_cli.maintenance import pin
 from polity_cli.run import pins
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.renewer import Renewer
@@ -69,9 +69,9 @@ def test_the_pause_outlasts_the_pin(end):
 
 def test_resume_and_another_node_are_refused_under_the_pin():
     done = _play(PAUSE, PIN, Incident(12.0, "n0", Repair.RESUME), Incident(13.0, "n0", Repair.PIN))
-    resume, pin = done.complaints
+    resume, second_pin = done.complaints
     assert "was pinned during its pause" in resume
-    assert "is pinned to n1" in pin
+    assert "is pinned to n1" in second_pin
 
 
 def test_an_earlier_supervisor_gets_no_request(monkeypatch):
@@ -83,7 +83,7 @@ def test_an_earlier_supervisor_gets_no_request(monkeypatch):
 
 
 def test_the_lock_alone_keeps_a_request_from_a_busy_disk(monkeypatch):
-    monkeypatch.setattr(pin_cases, "obstacle_to_request", lambda *_: None)
+    monkeypatch.setattr(pin, "_obstacle_to_request", lambda *_: None)
     done = _play(PAUSE, PIN, stops_s=(20.0,))
     assert (done.pins, _starts_after(done, 4.0)) == (0, [])
 
