@@ -46,6 +46,14 @@ def draw_manner(rng: random.Random, view: View, first: Action, favourite: str) -
         return Step((first,))
     if manner != "pair":
         return Step((first,), manner, delay_s)
+    if (
+        first.verb == "transfer"
+        and first.node != first.target
+        and view.can_spare_a_voter
+        and rng.random() < 0.7
+    ):
+        # Serf still shows the target alive when the transfer begins.
+        return Step((first, Action(rng.choice(["pull plug", "reset"]), first.target)), delay_s=delay_s)
     second = Draw(rng, view, favourite).action()
     if _may_overlap(first, second):
         return Step((first, second), delay_s=delay_s)
@@ -332,7 +340,7 @@ class Draw:
             target = self._one(NODES)
             return self._command("transfer", role, f"--to={target}", "--force", role=role, target=target)
         target = self._one(NODES, self._view.standbys(role))
-        words = role, f"--to={target}", *self._maybe("--until-up", 0.2)
+        words = role, f"--to={target}", *self._maybe("--until-up", 0.2), *self._maybe("--wait-for-jobs", 0.3)
         return self._command("transfer", *words, role=role, target=target, is_in_vain=self._is_stuck(role))
 
     def _take_away(self) -> Action:

@@ -12,14 +12,14 @@ _REMEDY = re.compile(r"`((?:systemctl start|polity (?:clear|recall|service reloa
 
 def remedies(view: View) -> Iterator[Action]:
     """Yields what might help now, the most urgent first."""
-    yield from _end_faults(view)
+    yield from end_faults(view)
     yield from _end_maintenance(view)
     for problem in view.problems:
         yield from _follow_hint(problem, view)
     yield from _undo_stops(view)
 
 
-def _end_faults(view: View) -> Iterator[Action]:
+def end_faults(view: View) -> Iterator[Action]:
     for node, machine in view.machines.items():
         if not machine.is_on:
             yield Action("boot", node)

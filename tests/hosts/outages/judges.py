@@ -7,6 +7,7 @@ O4  A command changes only what it names, a refusal changes nothing, and no drop
 O5  The work comes to rest, and `polity status` then says what the machines do.
 O6  After all faults have ended, the hints bring all work back.
 O7  No command and no unit prints a traceback.
+O8  Once faults end, each service that has an eligible node returns before the operator follows any hint.
 """
 
 from collections import defaultdict
@@ -243,6 +244,15 @@ def _seats_differ(view: View, idle_holders: set[str]) -> str:
     if ready and len(view.working(POOL)) < 2 and SECOND_SEAT not in view.marked("paused"):
         return f"with a free seat, although {ready} stand by"
     return "" if idle_holders or view.row(POOL)["state"] in ("running", "crashing") else "but it runs"
+
+
+def not_returned(view: View) -> Iterator[str]:
+    """Yields each service that is down after all faults have ended, although nothing forbids its start."""
+    for role in ROLES:
+        is_forbidden = role in view.marked("pinned") or role in view.marked("paused")
+        needs_operator = view.is_blocked_by_removal(role) or view.is_stranded(role)
+        if not (view.runs(role) or is_forbidden or needs_operator) and (nodes := view.eligible(role)):
+            yield f"O8: {role} does not return by itself, although {nodes} could run it"
 
 
 def missing_work(view: View) -> Iterator[str]:

@@ -26,7 +26,7 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
         case "service unblock":
             return not after.has_problem(role, "blocked")
         case "pin" if role:
-            return _is_pinned(action, before, after)
+            return _is_pinned(action, before, after) and _is_disk_claim_true(result, at_exit)
         case "pin":
             running = {role for role in ROLES if before.runs(role) and after.runs(role)}
             return running <= set(after.marked("pinned"))
@@ -122,6 +122,14 @@ def _is_pinned(action: Action, before: View, after: View) -> bool:
         return False
     lacks_disk = MOUNT in machine.members(action.role) and MOUNT not in machine.running
     return not lacks_disk or action.role in before.marked("pinned")
+
+
+def _is_disk_claim_true(result: Result, at_exit: View) -> bool:
+    """With --on, the service is off unless the command has warned that it is running."""
+    action = result.action
+    is_implied = bool(action.target) and "is still running" not in result.output
+    is_claimed = is_implied or "its service is not started" in result.output
+    return not (is_claimed and _processes(at_exit, action.role))
 
 
 def _processes(view: View, role: str) -> set[int]:

@@ -180,6 +180,21 @@ def test_a_healing_follows_the_hint_and_misses_the_work():
     assert (claims(judges.missing_work(down)), claims(judges.missing_work(seen()))) == ("O6", "")
 
 
+@pytest.mark.parametrize(
+    ("view", "expected"),
+    [
+        (seen(), ""),
+        (PAUSED, ""),
+        (seen(on=None, pinned="web"), ""),
+        (seen(on=None, problems=[DOWN]), "O8"),
+        (seen(on=None, drained="db1"), "O8"),
+        (seen(on=None, drained="db1")._replace(stopped={("db2", "web")}), ""),
+    ],
+)
+def test_a_service_with_an_eligible_node_must_return_without_a_hint(view, expected):
+    assert claims(judges.not_returned(view)) == expected
+
+
 def test_a_traceback_is_found():
     assert claims(judges.tracebacks({"db1": "up\nTraceback (most recent call last):\n"})) == "O7"
     assert claims(judges.tracebacks({"db1": "up\n"})) == ""

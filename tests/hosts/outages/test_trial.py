@@ -30,6 +30,7 @@ def trial(stage):
         made = Trial(stage, lookout)
         line = Line(("web.service",)).having("--lease", 10)
         made.take(Step((service_add(made.view, "db1", "web", line),)))
+        stage.site["db1"].do("systemctl start web")  # an earlier test may have stopped it
         made.heal()
         yield made
     for host in stage.site.hosts:
@@ -73,4 +74,11 @@ def test_a_hint_that_does_not_help_is_found(stage, trial, monkeypatch):
     trial.take(Step((Action("stop", "db1", ("systemctl", "stop", "web"), "web"),)))
     trial.patience_s = 1
     with pytest.raises(Finding, match="O6: web runs nowhere"):
+        trial.heal()
+
+
+def test_a_service_that_returns_only_after_a_hint_is_found(stage, trial):
+    trial.take(Step((Action("crash", "db1", ("systemctl", "stop", "web"), "web"),)))
+    trial.patience_s = 1
+    with pytest.raises(Finding, match="O8: web does not return"):
         trial.heal()

@@ -10,7 +10,7 @@ from typing import TextIO
 
 from tests.hosts.outages import judges
 from tests.hosts.outages.draws import first_line, service_add
-from tests.hosts.outages.healing import remedies
+from tests.hosts.outages.healing import end_faults, remedies
 from tests.hosts.outages.observer import Lookout
 from tests.hosts.outages.procedures import draw_steps
 from tests.hosts.outages.stage import Stage
@@ -91,14 +91,27 @@ class Trial:
         self._note_unpins(step)
         self._note_removals(results)
         self._note_rescue(step)
-        self._note_forced_transfers(results)
         self._await_rest()
+        self._note_stops(step)
         self._note_pauses(step, before)
         self._note_holders(results, before)
         _check(judges.tracebacks(self._stage.logs()))
         _check(judges.judge_step(results, before, self.view))
 
     def heal(self) -> None:
+        """Ends the faults, checks that the services return by themselves, and only then follows hints."""
+        tried = set()
+        while action := next((action for action in end_faults(self.view) if action not in tried), None):
+            tried.add(action)
+            self.take(Step((action,)), "heal")
+        patience = Patience(self.patience_s)
+        while any(judges.not_returned(self.view)) and not patience.is_over():
+            time.sleep(2)
+            self._await_rest()
+        _check(judges.not_returned(self.view))
+        self._apply_remedies()
+
+    def _apply_remedies(self) -> None:
         """Tries each remedy once, and again when other errors show: it may have come too early."""
         tried_by_errors = {}
         patience = Patience(self.patience_s)
@@ -156,11 +169,15 @@ class Trial:
         elif action.verb == "dissolve --yes":
             self.view = view._replace(undissolved=view.undissolved - {action.node})
 
-    def _note_forced_transfers(self, results: list[Result]) -> None:
+    def _note_stops(self, step: Step) -> None:
         view = self.view
-        transfers = [it.action for it in results if it.action.verb == "transfer" and it.exit_code == 0]
-        forced = {(it.target, it.role) for it in transfers if "--force" in it.words}
-        self.view = view._replace(stranded=view.stranded | forced)
+        stops = view.stopped | {
+            (action.node, action.role) for action in step.actions if action.verb == "stop"
+        }
+        if view.has_quorum:
+            stops -= {(node, role) for role in ROLES for node in view.standbys(role)}
+        stops -= {(node, role) for node, role in stops if view.machines[node].runs(role)}
+        self.view = view._replace(stopped=stops)
 
     def _note_holders(self, results: list[Result], before: View) -> None:
         view = self.view

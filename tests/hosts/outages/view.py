@@ -131,7 +131,9 @@ class View(NamedTuple):
     pinned_seats: frozenset[str] = frozenset()
     """The holders of `POOL` at its pin. A seat that is taken later is not pinned."""
     stranded: frozenset[tuple[str, str]] = frozenset()
-    """Each node and role that a forced transfer or a rescue has left with no run."""
+    """Each node and role that a rescue has left with no run."""
+    stopped: frozenset[tuple[str, str]] = frozenset()
+    """Each node and role that the operator has taken out of service with `systemctl stop`."""
     undissolved: frozenset[str] = frozenset()
     """The survivors that are still in the polity from before a rescue."""
 
@@ -215,6 +217,15 @@ class View(NamedTuple):
 
     def standbys(self, role: str) -> list[str]:
         return sorted(set(self.row(role).get("standbys") or ()).intersection(self.connected))
+
+    def eligible(self, role: str) -> list[str]:
+        """The nodes that should be able to start a service. A failed start is retried, so it excuses none."""
+        unfit = self.row(role).get("unfit", {})
+        excused = {node for node, why in unfit.items() if "last start" not in why}
+        excused.update(self.marked("drained"))
+        return [
+            node for node in self.having(role) if node not in excused and (node, role) not in self.stopped
+        ]
 
     def having(self, role: str) -> list[str]:
         """The nodes on which this service or job is added."""
