@@ -13,7 +13,7 @@ from collections.abc import Collection
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.consensus.names import known_as
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name
 from polity_cli.errors import BadInput, Pinned
 from polity_cli.hints import Hint
 from polity_cli.maintenance.admission import DrainAdmission
@@ -50,6 +50,7 @@ class Drain:
         self._reason = reason
         self._force = force
         self._lapses = Lapses()
+        self._tenures_at_start: dict[str, Tenure] = {}
 
     def run(self, patience: Patience) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
@@ -75,6 +76,7 @@ class Drain:
 
     def _evacuate(self, patience: Patience, admission: DrainAdmission, checks: NodeChecks) -> None:
         services = MovedServices(self.node)
+        services.note_serving(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
             patience.until(services.adopt_earlier_moves)
         orders = DrainRequest(self.node, admission.reason, self._force, self.kept)
@@ -89,6 +91,7 @@ class Drain:
     def _find_node(self, session: Session) -> None:
         """Find the node that is meant, and refuse at once if no quorum is possible without it."""
         tenures = session.holders(deadline=soon())
+        self._tenures_at_start = tenures
         known = {voter.node for voter in session.electorate().voters}
         known |= {member.name for member in session.members()}
         known |= {tenure.holder for tenure in tenures.values() if tenure.holder and not tenure.is_paused}

@@ -139,6 +139,10 @@ class MovedServices:
             if since_end and self._should_be_up(session, seat, since_end):
                 self._adopt(session, seat, since_end, tenures)
                 self._settled.discard(seat)
+        self.note_serving(tenures, kept)
+
+    def note_serving(self, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None) -> None:
+        """Remember the services that the node holds, so that `adopt_departures` notices when one leaves."""
         self._serving = {
             seat: tenure.term
             for seat, tenure in services_in(tenures).items()
