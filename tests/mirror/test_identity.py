@@ -36,6 +36,16 @@ def test_a_grown_disk_keeps_its_id_before_drbd_is_resized(disk, size):
     assert identity.disk_id(RESOURCE) == "000000000000000B"
 
 
+def test_a_grown_disk_needs_a_resize_until_its_metadata_has_moved(disk):
+    disk.use(32 * MIB, 0xB)
+    disk.record_size(32 * MIB)
+    assert not identity.needs_resize(0)
+    disk.grow(64 * MIB)
+    assert identity.needs_resize(0)
+    disk.use(64 * MIB, 0xB)
+    assert not identity.needs_resize(0)
+
+
 def test_obsolete_superblocks_of_other_disks_are_ignored(disk):
     disk.record_size(32 * MIB)
     disk.write_superblock(32 * MIB, 0xA)

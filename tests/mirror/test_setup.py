@@ -16,7 +16,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.setup import disk_fence
 from polity_cli.units.setup.mirrors import check_name, check_new_half, forget_former
 from polity_cli.units.storage import devices, registry
-from polity_cli.units.storage.mirror import drbd, handler, marks
+from polity_cli.units.storage.mirror import drbd, handler, identity, keeper, marks
 from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.report import WorkReport
@@ -159,3 +159,28 @@ def test_a_handler_that_fails_refuses_even_without_standard_streams():
         subprocess.run(["/bin/sh", "-c", script, sys.executable], env={"DRBD_RESOURCE": "none"}).returncode
         == 1
     )
+
+
+def test_a_pending_resize_is_a_warning(texts, monkeypatch):
+    monkeypatch.setattr(identity, "needs_resize", lambda _: True)
+    (flaw,) = mirror().flaws()
+    assert flaw.effect == "doubtful"
+    assert "drbdadm resize r0" in flaw.hint
+
+
+@pytest.mark.parametrize(
+    ("link", "after_s", "state"),
+    [("WFBitMapS", 10, "sending"), ("WFBitMapS", 70, "frozen"), ("SyncSource", 70, "sending")],
+)
+def test_a_resync_that_never_starts_is_reported_as_frozen(texts, monkeypatch, tmp_path, link, after_s, state):
+    texts["status"] = STATUS.replace("SyncSource", link)
+    monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(identity, "disk_id", lambda _: "A")
+    monkeypatch.setattr(keeper.Keeper, "update_mark", lambda *_, **__: None)
+    storage = mirror()
+    for now_s in range(after_s):
+        monkeypatch.setattr(keeper, "boottime_s", lambda now_s=now_s: now_s)
+        condition = storage.check_holder(SimpleNamespace(client=None))
+    assert condition.fields["mirror_state"] == state
+    assert bool(condition.flaws) == (state == "frozen")
+    assert condition.unfit is None

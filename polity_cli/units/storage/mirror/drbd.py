@@ -67,6 +67,7 @@ def observe(minor: int) -> Half:
         is_frozen=found["io"] == "s",
         synced_percent=int(progress[1]) if progress else 0,
         out_of_sync_kib=int(differing[1]) if differing else 0,
+        is_sending_bitmap=found["link"] == "WFBitMapS",
     )
 
 

@@ -79,6 +79,24 @@ def unsaved_note(resource: str, error: str) -> Flaw:
     return Flaw(Effect.DOUBTFUL, f"polity cannot save the state of {resource}: {error}", "check `df /run`")
 
 
+def pending_resize(resource: str) -> Flaw:
+    """Describe a disk that has grown. DRBD 8.4.11 can deadlock if it resizes itself during a handshake."""
+    return Flaw(
+        Effect.DOUBTFUL,
+        f"the disk of {resource} has grown but DRBD was not resized, so a reconnection can hang the writes",
+        f"enlarge the other disk too, and run `drbdadm resize {resource}` before any reboot or disconnect",
+    )
+
+
+def stuck_resync(resource: str) -> Flaw:
+    """Describe a primary that does not get past the exchange of bitmaps."""
+    return Flaw(
+        Effect.DOUBTFUL,
+        f"DRBD is stuck at the start of a resync of {resource} (WFBitMapS), which can hang all writes",
+        "see `journalctl -k`. If DRBD has deadlocked, this node may need a reset",
+    )
+
+
 def _cause(view: MirrorView) -> str:
     name = view.resource
     half = view.half

@@ -7,6 +7,7 @@ resizing. polity reads the metadata itself, because drbdmeta refuses an attached
 import os
 import struct
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from polity_cli.system.unit_files import read
 from polity_cli.units.storage import devices
@@ -23,6 +24,11 @@ _ACTIVITY_LOG_BLOCKS = 8
 _BLOCKS_PER_BITMAP_BLOCK = 8 * _BLOCK
 
 
+class _Superblock(NamedTuple):
+    disk_id: str
+    is_at_end: bool
+
+
 def attached_disk(minor: int) -> str:
     """Return the path of the attached disk according to sysfs, or "". This does not access the disk."""
     names = devices.parts_of(f"drbd{minor}")
@@ -31,19 +37,40 @@ def attached_disk(minor: int) -> str:
 
 def disk_id(resource: Resource) -> str:
     """Read the ID of the attached disk. Raises OSError or Unfit if it cannot be determined."""
-    sectors = read(f"{devices.SYS}/class/block/drbd{resource.minor}/size")
-    if not sectors:
+    data_bytes = _data_bytes(resource.minor)
+    if data_bytes is None:
         # A path is the last resort, for a system without sysfs: by now it may lead to another disk.
         options = resources.effective_options(resources.find(f"/dev/drbd{resource.minor}"))
         return _read_id(options["disk"], resource.minor, data_bytes=0)
     disk = attached_disk(resource.minor)
     if not disk:
         raise OSError(f"/dev/drbd{resource.minor} has no disk attached")
-    return _read_id(disk, resource.minor, int(sectors) * _SECTOR)
+    return _read_id(disk, resource.minor, data_bytes)
+
+
+def needs_resize(minor: int) -> bool:
+    """Return whether the attached disk has grown, and DRBD has not yet moved its metadata. Raises OSError."""
+    disk = attached_disk(minor)
+    data_bytes = _data_bytes(minor)
+    if not (disk and data_bytes):
+        return False
+    found = list(_superblocks(disk, minor, data_bytes))
+    return bool(found) and _Superblock(found[0].disk_id, is_at_end=True) not in found
+
+
+def _data_bytes(minor: int) -> int | None:
+    sectors = read(f"{devices.SYS}/class/block/drbd{minor}/size")
+    return int(sectors) * _SECTOR if sectors else None
 
 
 def _read_id(disk: str, minor: int, data_bytes: int) -> str:
-    """Read the ID from the superblock that describes a device of `data_bytes`, or of any size if that is 0.
+    for superblock in _superblocks(disk, minor, data_bytes):
+        return superblock.disk_id
+    raise OSError(f"no DRBD 8.4 metadata was found on {disk}")
+
+
+def _superblocks(disk: str, minor: int, data_bytes: int) -> Iterator[_Superblock]:
+    """Yield the superblocks that describe a device of `data_bytes`, or of any size if that is 0.
 
     A disk can contain obsolete superblocks of other disks: a resync after `drbdadm resize` copies the
     peer's old one, and `lvextend` may add space that held one.
@@ -59,8 +86,7 @@ def _read_id(disk: str, minor: int, data_bytes: int) -> str:
                 raise OSError(f"{disk} has disappeared")
             sectors, number, magic = _SUPERBLOCK.unpack(block)
             if magic in _MAGICS and data_bytes in (0, sectors * _SECTOR):
-                return f"{number:016X}"
-    raise OSError(f"no DRBD 8.4 metadata was found on {disk}")
+                yield _Superblock(f"{number:016X}", is_at_end=offset == _last_block(disk_bytes))
 
 
 def _superblock_offsets(minor: int, disk_bytes: int, data_bytes: int) -> Iterator[int]:

@@ -35,6 +35,8 @@ _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
 """A connection that lasts from one check to the next was accepted by both halves."""
+_BITMAP_S = 60.0
+"""Enough to send the bitmap of a large disk, which has 32 MiB for each TiB."""
 _MANUAL_COMMAND_S = 1.5
 """`drbdadm up` and `down` pass through the state StandAlone, and fail if polity connects at that moment."""
 
@@ -69,6 +71,12 @@ class Keeper:
     def frozen_s(self) -> float:
         """How long the writes have been frozen."""
         return max(0.0, boottime_s() - self._frozen_since_s)
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether this primary has been about to start a resync for too long."""
+        half = self.view.half
+        return half.is_primary and half.is_sending_bitmap and boottime_s() >= self._changed_s + _BITMAP_S
 
     @property
     def is_disk_known(self) -> bool:

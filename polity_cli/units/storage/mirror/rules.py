@@ -77,6 +77,8 @@ class Half(NamedTuple):
     """Whether it has written QUESTIONED, and the disk has been up to date ever since."""
     out_of_sync_kib: int = 0
     """The data that DRBD knows to differ although both disks are up to date."""
+    is_sending_bitmap: bool = False
+    """Whether this node is telling its peer which blocks a resync will copy."""
 
     @property
     def is_connected(self) -> bool:

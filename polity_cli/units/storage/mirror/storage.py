@@ -16,7 +16,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.interface import Access, Condition, Storage
-from polity_cli.units.storage.mirror import drbd, findings, handler, nfs, resources, rules
+from polity_cli.units.storage.mirror import drbd, findings, handler, identity, nfs, resources, rules
 from polity_cli.units.storage.mirror.keeper import Keeper
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
@@ -98,6 +98,9 @@ class MirrorStorage(Storage):
             resource = self.resource()
             yield from resources.flaws(resource)
             yield from resources.warnings(resource)
+            with suppress(OSError):  # the supervisor reports a disk that it cannot read
+                if identity.needs_resize(resource.minor):
+                    yield findings.pending_resize(resource.name)
         except Unfit as error:
             yield Flaw(Effect.UNFIT, str(error), error.hint)
 
@@ -236,6 +239,8 @@ class MirrorStorage(Storage):
         flaws = [self._configuration_flaw] if self._configuration_flaw else []
         if not flaws:
             flaws += resources.errors_elsewhere(keeper.resource)
+        if keeper.is_stuck:
+            flaws.append(findings.stuck_resync(keeper.resource.name))
         if keeper.repair_error:
             flaws.append(Flaw(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
         if keeper.note_error:
@@ -244,6 +249,8 @@ class MirrorStorage(Storage):
             flaws.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
         return Condition(
             flaws=tuple(flaws),
-            fields=findings.fields_of(keeper.view, is_stalled=keeper.frozen_s >= _STALLED_S),
+            fields=findings.fields_of(
+                keeper.view, is_stalled=keeper.is_stuck or keeper.frozen_s >= _STALLED_S
+            ),
             unfit=unfit,
         )
