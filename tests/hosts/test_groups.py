@@ -161,6 +161,7 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     assert "may outlive its processes" in add("busy")
     db1.do("systemctl stop busy")
     wait_for_problem(site, "ExecStop= of busy.service has not succeeded")
+    wait_for(lambda: answer(db3, "who busy")["holder"] != "db1", 30, "db1 to release the role")
     db1.do(signal_polity("KILL", "busy"))
     wait_for(lambda: db1.log().count("blocked: ExecStop= of busy") == 2, 30, "the next supervisor to go on")
     assert "a shared disk is destroyed" in db3.run("polity service unblock busy").stderr
