@@ -67,6 +67,11 @@ def stopped_at_shutdown(code: int) -> str:
     return f"stopped by SIGTERM_at_shutdown (exit code {code})"
 
 
+def cannot_run(failure: str) -> bool:
+    """Return whether a health check has failed with the shell's code for a missing or unusable program."""
+    return bool(re.match(r"the check ended with 12[67]\b", failure))
+
+
 def unhealthy(why: str) -> str:
     return f"{UNHEALTHY}{why}"
 

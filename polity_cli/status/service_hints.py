@@ -10,8 +10,7 @@ from polity_cli.client.reports import clear_words
 from polity_cli.consensus.history import UNHEALTHY
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import PAUSED
-from polity_cli.run.process.checker import cannot_run
-from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.reasons import Cause, cannot_run, ending_of
 from polity_cli.status.work import RoleFacts, SeatFacts, few
 from polity_cli.wire.report import Origin, Phase, WorkReport
 

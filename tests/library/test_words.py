@@ -34,13 +34,11 @@ ONLY_COMMANDS = {
                 "judge_definitions",
                 "judge_holders",
                 "judge_jobs",
-                "judge_ties",
                 "work",
             )
         ),
         "the status describes the runs of the whole cluster",
     ),
-    "status/jobs_with_services.py": "only a job of `polity job add` runs with a service",
     "system/systemd.py": "the options of systemctl and journalctl",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",

@@ -34,8 +34,6 @@ from polity_cli.system.signals import STOP_SIGNALS
 PROBE_PREFIX = "probe:"
 """Marks the result of a *probe*: an extra check that notices early when a starting service is ready."""
 PROBE_INTERVAL_S = 1.0
-_CANNOT_RUN = re.compile(r"the check ended with 12[67]\b")
-"""The shell's exit codes for a program that is not executable, or missing."""
 _LONG_FLAGS = {"--full": "f", "--exact": "x"}
 """The options of pgrep(1) that `finds_itself` knows."""
 
@@ -77,11 +75,6 @@ def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
     with suppress(ChildProcessError):  # SIGCHLD may be ignored
         os.waitpid(pid, 0)
     return answer.removesuffix("\n") if answer else "the checker was killed"
-
-
-def cannot_run(failure: str) -> bool:
-    """Return whether a check has failed because its program is missing or not executable."""
-    return bool(_CANNOT_RUN.match(failure))
 
 
 def _serve(

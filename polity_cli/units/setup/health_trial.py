@@ -4,7 +4,8 @@ from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.process.checker import cannot_run, check_once
+from polity_cli.run.process.checker import check_once
+from polity_cli.run.reasons import cannot_run
 from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState

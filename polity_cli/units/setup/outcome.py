@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.errors import Unfit
-from polity_cli.run.process.checker import cannot_run
+from polity_cli.run.reasons import cannot_run
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.units import pending_change
