@@ -97,6 +97,6 @@ _ON_ANY_PATHS = (
     lost_directory,
 )
 EVENTS = {
-    LIO: (*_ON_ANY_PATHS, san_events.pause, san_events.target_restart),
+    LIO: (*_ON_ANY_PATHS, san_events.pause),
     ALUA: (*_ON_ANY_PATHS, standby_path, san_events.lost_path_at_take_over),
 }

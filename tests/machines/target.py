@@ -136,7 +136,7 @@ class LioTarget(Target):
 
     def start(self) -> None:
         self.server.switch_on()
-        self.server.do("systemctl start rtslib-fb-targetctl")
+        self.server.do("targetctl restore")
 
     def kill(self) -> None:
         self.server.do("sync")  # LIO does not flush its reservation file
