@@ -93,7 +93,7 @@ def test_a_refusal_names_the_numbers() -> None:
     assert "at least 3 of 5" in unsafe.value.hint
     with pytest.raises(BadInput, match=r"2 voters can never give the 3 votes") as unmet:
         classic_quorum(2, SimpleMajority)
-    assert "enrol at least 3 voters" in unmet.value.hint
+    assert "add voters until there are 3" in unmet.value.hint
 
 
 @pytest.mark.parametrize("share", [-0.1, 1.1, 50, float("nan"), float("inf")])
