@@ -14,7 +14,7 @@ from polity_cli.units.setup.reloading import Reloaded, ReloadResult
 @click.command(
     "reload",
     cls=Command,
-    short_help="Let this node's supervisors take up new code, under their running work.",
+    short_help="Reload this node's supervisors without stopping their services.",
     exits=(2, 3, 8, 130),
     meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
     example="polity service reload",

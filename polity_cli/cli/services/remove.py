@@ -24,7 +24,7 @@ from polity_cli.wire.fence import Fence
 
 @click.command(
     cls=Command,
-    short_help="Stop the members of a role on this node, and untie them.",
+    short_help="Stop a service on this node, and stop managing it.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
         3: "no: the service is pinned",

@@ -18,7 +18,7 @@ from polity_cli.units.setup import unblocking
 
 @click.command(
     cls=Command,
-    short_help="Give your word that the work of a blocked role is gone.",
+    short_help="Confirm that a blocked service has stopped on its previous node.",
     exits=(2, 5, 6, 7, 8, 130),
     example="polity service unblock db",
 )
