@@ -202,7 +202,7 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
         text = f"no program on {node} answers polity's queries"
         advice = (
             f"start `polity agent --vote{words}`, or configure serf with the output of "
-            f"`polity serf-config{words}`. If the node should no longer vote, remove its voter tag"
+            f"`polity serf-config{words}`. If the node should no longer vote, remove the tag"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"

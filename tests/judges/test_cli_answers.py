@@ -16,7 +16,7 @@ VOTES = {"yes": 3, "no": 0, "required": 3, "population": 5}
 def answer(command: str, outcome: str, **keys: Any) -> dict[str, Any]:
     more: dict[str, Any] = {"votes": VOTES, "round_trips": 1, "seconds": 0.1, "silent": []}
     keys_of: dict[str, dict[str, Any]] = {
-        "elect": {"holder": None, "term": None, "candidate": "n1", "seats": None},
+        "elect": {"holder": None, "term": None, "candidate": "n1", "previous_holder": None, "seats": None},
         "recall": {"previous_holder": None, "term": None},
         "who": {
             "holder": None,
