@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.client.seats import split_seat
 from polity_cli.consensus.history import HistoryEntry, unhealthy_spell
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER
@@ -275,8 +275,9 @@ def _pin_words(seat: str) -> str:
     return f"polity pin {shell_word(split_seat(seat)[0])}"
 
 
-def _repair_words(role: str, node: str) -> str:
-    return f"polity pause {shell_word(role)} && {_pin_words(role)} --on {shell_word(node)}"
+def _repair_words(seat: str, node: str) -> str:
+    role, _ = split_seat(seat)
+    return f"polity pause {shell_word(role)} && polity pin {shell_option('--on', node)} {shell_word(role)}"
 
 
 def unpin_words(seat: str) -> str:

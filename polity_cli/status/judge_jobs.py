@@ -128,7 +128,7 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
         return f"{see_output}. A new attempt is running, and its success clears this"
     if is_added:
         return f"{see_output}. To repeat it, use `polity job run`"
-    return f"{see_output}. To repeat it, run the same command as `polity run --rerun`"
+    return f"{see_output}. Repeat it with `polity run --rerun`"
 
 
 def _ended_children(facts: RoleFacts) -> Iterator[Problem]:

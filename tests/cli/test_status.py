@@ -69,7 +69,10 @@ def test_the_screen_when_all_is_well(monkeypatch):
     [WELL, [service(*crashes(3)), *WELL[1:]], [*DOWN, job(slot=YESTERDAY)], [*DEAD, job(Fate.CUT_OFF)]],
     ids=["well", "a bad deploy", "all stopped", "a dead holder"],
 )
-def test_the_three_recipes_fit_one_screen(roles, columns):
+def test_the_three_recipes_fit_one_screen(roles, columns, monkeypatch):
+    monkeypatch.setattr(
+        "polity_cli.cli.monitoring.status_text.manual_page", "/usr/share/polity/docs/{}".format
+    )
     lines = screen(view_of(roles, spare=0), shows_all=False)
     assert sum(ceil(len(line) / columns) or 1 for line in lines) <= 24, "\n".join(lines)
 

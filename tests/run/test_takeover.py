@@ -348,8 +348,9 @@ def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path
 
     def look():
         for session in map(cluster.session, ("n3", "n4")):
-            (facts,) = StatusSurvey(is_once=True).update(session, session.holders(), may_ask=True)
-            seen.append((facts.waiting, facts.unfit))
+            survey = StatusSurvey(is_once=True)
+            (service,) = survey.judge(survey.update(session, session.holders(), may_ask=True)).services
+            seen.append((service.standbys, service.unfit))
 
     cluster.at(15.0, look)
     cluster.at(25.0, look)
