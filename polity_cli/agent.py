@@ -34,11 +34,11 @@ from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import VoterTagKeeper
-from polity_cli.membership.tending import ElectorateTender
-from polity_cli.reports.board import Board
+from polity_cli.membership.tending import MembershipMaintainer
+from polity_cli.reports.board import ReportStore
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run.left_over import AbandonedRoles, give_back
-from polity_cli.run.lender import Lender
+from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
@@ -128,7 +128,7 @@ class Agent:
         self._started_s = time.monotonic()
         self._stopping = Stop()
         self._client = Client(settings, is_service=True)
-        self._tender = ElectorateTender(settings, self._client, self._stopping, self._set_votes)
+        self._tender = MembershipMaintainer(settings, self._client, self._stopping, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
@@ -146,7 +146,7 @@ class Agent:
         self._voter: Voter | None = None
         self._beats = BeatVoter(self._wake_waiters)
         self._beats_thread: threading.Thread | None = None
-        self._board = Board()
+        self._board = ReportStore()
         self._notify_topics: dict[str, Topic] = {}
         self._inspector_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
@@ -448,7 +448,7 @@ class Agent:
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
-            lender=Lender(state_dir, namespace, node),
+            lender=RunFileService(state_dir, namespace, node),
             answer_beat=self._beats.answer,
             topics=ChainMap(self._notify_topics, self._board.topics, output_topics(self._settings)),
             listen_to_run=self._board.connection,

@@ -41,7 +41,7 @@ from polity_cli.library.election import elect_node
 from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import TIMEOUT_S, Patience
+from polity_cli.maintenance.patience import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
@@ -391,7 +391,7 @@ class Polity:
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
             work = Transfer(request)
             report = partial(self.log.info, "waiting: %s")
-            patience = Patience(
+            patience = RetryLoop(
                 partial(self._session, session.stop), deadline, session.stop, report, retry=wait
             )
             if wait_for_jobs:
@@ -528,8 +528,8 @@ class Polity:
         for text in filter(None, warnings):
             self.log.warning("%s", text)
 
-    def _patience(self, timeout_s: float) -> Patience:
-        return Patience(
+    def _patience(self, timeout_s: float) -> RetryLoop:
+        return RetryLoop(
             self._session, Deadline(timeout_s), self._closed, partial(self.log.info, "waiting: %s")
         )
 

@@ -18,7 +18,7 @@ from polity_cli.cli.group import cli
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
 from polity_cli.consensus.places import Place, RoleQueue
@@ -477,7 +477,7 @@ MESSAGES = [
         "960415c408617474656d707431c408706f6c6974792d31079194a66261636b7570a26e3205cd07d0",
     ),
     (
-        m.Beaten(ID, VOTER, POLITY, 7, b"\1\0", 41),
+        m.BeatReply(ID, VOTER, POLITY, 7, b"\1\0", 41),
         "98042dc408617474656d707431c408766f7465722d2d31c408706f6c6974792d3107c402010029",
     ),
     (
@@ -511,7 +511,7 @@ def test_a_message_is_read_and_written_as_before(message, data):
 def test_the_record_of_an_electorate_is_read_and_written_as_before():
     """Its digest is its name in ledgers and messages."""
     one, two = Enrolled(b"voter--1", "n1"), Enrolled(b"voter--2", "n2")
-    rolls = Roll((one, two), QuorumRule(500_000, 1)), Roll((one,), QuorumRule(750_000, 1))
+    rolls = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))
     record = Electorate(b"polity-1", 2, rolls)
     data = bytes.fromhex(
         "9401c408706f6c6974792d310292939292c408766f7465722d2d31a26e3192c408766f7465722d2d32a26e32"

@@ -30,7 +30,7 @@ class SentBeat:
 
     def count(self, node: str, reply: m.Reply) -> None:
         if (
-            isinstance(reply, m.Beaten)
+            isinstance(reply, m.BeatReply)
             and (reply.attempt, reply.polity, reply.epoch) == self.message[:3]
             and self._electorate.node_of(reply.voter) == node
             and len(reply.kept) == len(self.message.leases)

@@ -16,7 +16,7 @@ from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
 from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Machine, Randomness, S, Step
-from polity_cli.consensus.operation import Pace, Purpose, Verdict
+from polity_cli.consensus.operation import Purpose, RetryTiming, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
@@ -123,7 +123,7 @@ class Broadcaster:
         self.polities: dict[str, bytes] = {}
         self.electorate: Electorate | None = None
         self.ignores_other_polities = False
-        self.base_pace = Pace()
+        self.base_pace = RetryTiming()
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
         """If set, it delays repeats and deadlines while the hooks are busy."""
@@ -273,7 +273,7 @@ class Broadcaster:
         """How long to wait for answers before asking again, given how fast voters answer now."""
         return self.pace().ask_again_s
 
-    def pace(self) -> Pace:
+    def pace(self) -> RetryTiming:
         """The delays of an operation, given how fast voters answer now."""
         return self.base_pace.for_answers_after(self.network.answer_s)
 

@@ -12,7 +12,7 @@ from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import is_served
@@ -34,7 +34,7 @@ class HolderTerms(NamedTuple):
     electorate: Electorate
     serf_limit_s: float
     role: str = ""
-    pace: Pace = Pace()
+    pace: RetryTiming = RetryTiming()
 
 
 class Connections:

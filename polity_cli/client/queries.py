@@ -9,7 +9,7 @@ from polity_cli.consensus import history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.epochs import Learning
+from polity_cli.consensus.epochs import RecordFetch
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.listing import Listing
 from polity_cli.consensus.survey import Head
@@ -335,11 +335,11 @@ def _complete(
     """
     node, page = first
     assert isinstance(page, m.Page)
-    learning = Learning(page.attempt, page.digest)
+    learning = RecordFetch(page.attempt, page.digest)
     sources = {node}
     try:
         learned = learning.take(page, electorate_codec)
-        while isinstance(learned, Learning) and learned.pages:
+        while isinstance(learned, RecordFetch) and learned.pages:
             learning = learned._replace(attempt=voters.rng.id())
             for other, reply in voters.answers(learning.message, deadline, lambda asks: asks >= 3):
                 learned = None if other in unreadable else learning.take(reply, electorate_codec)
@@ -348,7 +348,7 @@ def _complete(
                     break
             else:
                 return None
-        if not isinstance(learned, Learning):
+        if not isinstance(learned, RecordFetch):
             return learned
     except codec.Garbled:
         voters.network.undecodable += 1

@@ -4,7 +4,7 @@ from polity_cli.client.broadcast import Broadcaster, warning
 from polity_cli.client.electorate import gossip_epoch
 from polity_cli.client.session import Session
 from polity_cli.consensus import reconfiguration
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.reconfiguration_state import (
     Reconfiguration,
     ReconfigurationOutcome,
@@ -15,7 +15,7 @@ from polity_cli.wire import electorate_codec
 
 
 def reconfigure(
-    session: Session, electorate: Electorate, target: Roll | None, *, deadline: Deadline, retry: bool
+    session: Session, electorate: Electorate, target: VoterSet | None, *, deadline: Deadline, retry: bool
 ) -> ReconfigurationOutcome:
     """Like `change_electorate`, and the session continues with the newest record."""
     outcome = change_electorate(
@@ -30,7 +30,7 @@ def reconfigure(
 def change_electorate(
     voters: Broadcaster,
     electorate: Electorate,
-    target: Roll | None,
+    target: VoterSet | None,
     *,
     node: str,
     deadline: Deadline,

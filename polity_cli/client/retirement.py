@@ -16,7 +16,7 @@ from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 _REASON = "removed from its last node"
 
 
-class Retirement(NamedTuple):
+class RoleRemoval(NamedTuple):
     """The role stays for the `nodes` that still have its work, or else because of an `obstacle`."""
 
     nodes: tuple[str, ...] = ()
@@ -27,7 +27,7 @@ class Retirement(NamedTuple):
         return not (self.nodes or self.obstacle)
 
 
-def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) -> Retirement:
+def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) -> RoleRemoval:
     """Call this after removing the work from this node. Raises PolityError.
 
     Each node clears its own report before it reads the others. So of several removals at once, one sees none.
@@ -39,7 +39,7 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
     names = [seat_name(role, seat) for seat in range(seats, 0, -1)]
     for name in (*names, *map(lock_of, names)):
         if not (tenure := session.tenure_of(name, deadline=deadline)).is_vacant:
-            return Retirement(
+            return RoleRemoval(
                 obstacle="it is paused until `polity resume`"
                 if tenure.is_paused
                 else f"{tenure.holder} holds it"
@@ -47,20 +47,20 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
     for name in names:
         outcome = uses.forget(session, name, deadline=deadline, retry=False, reason=_REASON)
         if outcome.verdict not in (Verdict.FORGOTTEN, Verdict.VACANT):
-            return Retirement(obstacle="the voters have not confirmed that it is vacant")
+            return RoleRemoval(obstacle="the voters have not confirmed that it is vacant")
     clear_role(session, role)
-    return Retirement()
+    return RoleRemoval()
 
 
-def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "") -> Retirement:
+def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "") -> RoleRemoval:
     """Return which nodes have the role's work, or may have it, except for `but`. Raises PolityError."""
     reports = read_reports(session, roles=[role])
     users = (node for node, report in reports.items() if any(map(_is_set_up, report.work)))
     if nodes := tuple(node for node in users if node != but):
-        return Retirement(nodes)
+        return RoleRemoval(nodes)
     if silent := silent_nodes(session, reports, deadline):
-        return Retirement(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
-    return Retirement()
+        return RoleRemoval(obstacle=f"{', '.join(silent)} did not answer, and may still have it")
+    return RoleRemoval()
 
 
 def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: Deadline) -> list[str]:

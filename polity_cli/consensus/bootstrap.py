@@ -27,7 +27,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.reconfiguration_state import ask_again_s
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -99,7 +99,7 @@ class Bootstrap(NamedTuple):
     ballot: Ballot = ZERO
     promises: tuple[tuple[str, m.State], ...] = ()
     done_by: frozenset[str] = frozenset()
-    learning: epochs.Learning | None = None
+    learning: epochs.RecordFetch | None = None
     record: Electorate | None = None
     digest: bytes = b""
     offer: tuple[m.Offer, ...] = ()
@@ -111,7 +111,7 @@ class Bootstrap(NamedTuple):
     asks: int = 0
     round_trips: int = 0
     wake_at_s: float = 0.0
-    pace: Pace = Pace()
+    pace: RetryTiming = RetryTiming()
     outcome: BootstrapOutcome | None = None
 
     @property
@@ -303,7 +303,7 @@ def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     ]
     for digest in accepted:
         if digest not in known:
-            learning = epochs.Learning(state.attempt, digest)
+            learning = epochs.RecordFetch(state.attempt, digest)
             return _enter(state._replace(learning=learning), BootstrapPhase.LEARN, now_s)
     answered = {promise.voter: promise for _, promise in state.promises}
     for digest in dict.fromkeys(accepted):
@@ -339,7 +339,7 @@ def _on_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step
     learned = state.learning.take(page, codec)
     if learned is None:
         return Step(state)
-    if isinstance(learned, epochs.Learning):
+    if isinstance(learned, epochs.RecordFetch):
         return _enter(state._replace(learning=learned), BootstrapPhase.LEARN, now_s)
     return _recover(state._replace(found=(*state.found, (page.digest, learned))), now_s, codec)
 

@@ -72,7 +72,7 @@ def describe(message: m.Message | m.Reply) -> str:
             return f"renew({_listed([f'{_name(lease.role)!r} for {lease.left_ms} ms' for lease in leases])})"
         case m.Beat(leases=leases):
             return f"beat({_listed([f'{lease.role} in term {lease.term}' for lease in leases])})"
-        case m.Beaten(kept=kept):
+        case m.BeatReply(kept=kept):
             return f"keeps {sum(kept)} of {len(kept)} leases"
         case m.ListLeases():
             return "list-leases"

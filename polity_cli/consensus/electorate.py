@@ -22,7 +22,7 @@ class Enrolled(NamedTuple):
     node: str
 
 
-class Roll(NamedTuple):
+class VoterSet(NamedTuple):
     """A list of voters, sorted by id, and their quorum rule."""
 
     voters: tuple[Enrolled, ...]
@@ -62,13 +62,13 @@ class Electorate(NamedTuple):
 
     polity: bytes
     epoch: int
-    rolls: tuple[Roll, ...]
+    rolls: tuple[VoterSet, ...]
 
     @property
     def is_joint(self) -> bool:
         return len(self.rolls) > 1
 
-    def joint_with(self, roll: Roll) -> "Electorate":
+    def joint_with(self, roll: VoterSet) -> "Electorate":
         """The joint record that follows this stable record in a change to the voters of `roll`."""
         return Electorate(self.polity, self.epoch + 1, (self.current, roll))
 
@@ -83,7 +83,7 @@ class Electorate(NamedTuple):
         return record.is_joint and record == self.joint_with(record.rolls[-1])
 
     @property
-    def current(self) -> Roll:
+    def current(self) -> VoterSet:
         """The only roll, or in a joint record the old roll, whose voters may still have fast votes."""
         return self.rolls[0]
 
@@ -94,7 +94,7 @@ class Electorate(NamedTuple):
         return tuple(sorted(everyone, key=lambda e: (e.node, e.voter)))
 
     @property
-    def goal(self) -> Roll:
+    def goal(self) -> VoterSet:
         """The only roll, or in a joint record the new roll."""
         return self.rolls[-1]
 
@@ -130,6 +130,6 @@ class Electorate(NamedTuple):
 
 def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
     """The first record of a polity. Raises BadInput if the rule is unsafe for this number of voters."""
-    roll = Roll(tuple(sorted(voters)), rule)
+    roll = VoterSet(tuple(sorted(voters)), rule)
     classic_quorum(roll.n, rule)
     return Electorate(polity, 1, (roll,))

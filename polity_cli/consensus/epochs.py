@@ -27,13 +27,13 @@ class FollowsEpochs(Running, Protocol):
     @property
     def attempt(self) -> bytes: ...
     @property
-    def learning(self) -> "Learning | None": ...
+    def learning(self) -> "RecordFetch | None": ...
     @property
     def fetches(self) -> int: ...
     def _replace(self, *args: Any, **fields: Any) -> Self: ...
 
 
-Asking = TypeVar("Asking", bound=FollowsEpochs)
+FollowerT = TypeVar("FollowerT", bound=FollowsEpochs)
 
 FETCHES = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
@@ -61,7 +61,7 @@ def delta(
     return None if data is None else m.Delta(attempt, codec.digest(old), codec.digest(new), data, chosen)
 
 
-class Learning(NamedTuple):
+class RecordFetch(NamedTuple):
     """A record that is being fetched page by page, each page from whichever voter sends it first."""
 
     attempt: bytes
@@ -73,7 +73,7 @@ class Learning(NamedTuple):
         """The request for the next page."""
         return m.Fetch(self.attempt, self.digest, len(self.pages))
 
-    def take(self, reply: m.Reply, codec: Codec) -> "Learning | Electorate | None":
+    def take(self, reply: m.Reply, codec: Codec) -> "RecordFetch | Electorate | None":
         """Add a page. Returns the record once it is complete, and None if the reply is not the next page.
 
         If the pages do not match the digest, the fetch starts over. Raises ValueError if this version cannot
@@ -93,14 +93,14 @@ class Learning(NamedTuple):
 
 
 def on_reply(
-    state: Asking,
+    state: FollowerT,
     node: str,
     reply: m.Reply,
     request: m.Query | None,
-    enter: Callable[[Asking, Electorate], Step[Asking]],
+    enter: Callable[[FollowerT, Electorate], Step[FollowerT]],
     rng: Randomness,
     codec: Codec,
-) -> Step[Asking]:
+) -> Step[FollowerT]:
     """Handle a refusal from a voter in another epoch, or a page of the record that is being fetched.
 
     `request` is resent after the record that a voter lacked; it is None while the operation backs off.
@@ -112,7 +112,7 @@ def on_reply(
             is_known = state.learning is not None and state.learning.digest == reply.digest
             if is_known or reply.epoch <= electorate.epoch:
                 return Step(state)
-            learning = Learning(rng.id(), reply.digest)
+            learning = RecordFetch(rng.id(), reply.digest)
             return Step(state._replace(learning=learning), (learning.message,))
         case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if request is not None:
             # Offers go to all voters, so at most one is sent per wait: many voters could not keep up with an
@@ -129,7 +129,7 @@ def on_reply(
                 return Step(state._replace(learning=None))
             if learned is None:
                 return Step(state)
-            if isinstance(learned, Learning):
+            if isinstance(learned, RecordFetch):
                 return Step(state._replace(learning=learned, fetches=0), (learned.message,))
             state = state._replace(learning=None, fetches=0)
             if learned.polity != electorate.polity or learned.epoch <= electorate.epoch:
@@ -138,7 +138,7 @@ def on_reply(
     return Step(state)
 
 
-def fetch_again(state: Asking, until_s: float) -> Step[Asking] | None:
+def fetch_again(state: FollowerT, until_s: float) -> Step[FollowerT] | None:
     """Request the current page of a newer record again; None if there is no fetch, or it has taken too long.
 
     The operation waits for the page until `until_s`, because the nodes that are silent in its old epoch may

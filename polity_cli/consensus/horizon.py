@@ -31,7 +31,7 @@ And so do coordinators:
   tombstone is settled only if every new voter has listed (`may_skip_tombstones`). Otherwise it is decided
   again, above all horizons. Without this rule two nodes can win one term.
 - Of a deleted role nothing may be left but the horizon of the voter that deleted it. So a change hands the
-  horizon on to a quorum of the new voters (`Inherited`), and the role's terms continue above it.
+  horizon on to a quorum of the new voters (`NextHorizon`), and the role's terms continue above it.
 
 What users can notice:
 
@@ -109,7 +109,7 @@ def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
     return joint.goal.count(listing) == joint.goal.n
 
 
-class Inherited(NamedTuple):
+class NextHorizon(NamedTuple):
     """The horizon that a change of the electorate hands on.
 
     `ballot` covers the horizons of all voters that replied to a prepare. `unheard` are the old voters whose
@@ -123,18 +123,18 @@ class Inherited(NamedTuple):
     def exists(self) -> bool:
         return self.ballot != ZERO
 
-    def before_lists(self) -> "Inherited":
+    def before_lists(self) -> "NextHorizon":
         return self._replace(unheard=frozenset())
 
-    def after_lists(self, electorate: Electorate, listing: Collection[bytes]) -> "Inherited":
+    def after_lists(self, electorate: Electorate, listing: Collection[bytes]) -> "NextHorizon":
         """Wait for the horizons of the old voters among those whose lists are used."""
         if not electorate.is_joint or electorate.epoch == 2:  # before the first change nothing was deleted
             return self
         return self._replace(unheard=self.unheard | {v for v in listing if electorate.current.node_of(v)})
 
-    def after_prepare(self, state: State) -> "Inherited":
+    def after_prepare(self, state: State) -> "NextHorizon":
         """Merge the horizon in a reply to a prepare, whether or not the voter has promised."""
-        return Inherited(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
+        return NextHorizon(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
 
     def sent_in(self, electorate: Electorate) -> Ballot:
         """The horizon that goes with the successor of this record. Only a last record carries one."""

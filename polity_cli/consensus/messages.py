@@ -459,7 +459,7 @@ class LeaseList(NamedTuple):
     serial: int = 0
 
 
-class Beaten(NamedTuple):
+class BeatReply(NamedTuple):
     """The reply to `Beat`. `kept` has a byte for each lease, which is 1 if the voter has kept it."""
 
     attempt: bytes
@@ -512,7 +512,7 @@ Reply = (
     | RunEnd
     | Lease
     | LeaseList
-    | Beaten
+    | BeatReply
     | Queue
     | Excerpt
 )

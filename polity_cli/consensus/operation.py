@@ -54,7 +54,7 @@ _LONGEST_ASK_AGAIN_S = 2.0
 _QUICK_ANSWER_S = 0.05
 
 
-class Pace(NamedTuple):
+class RetryTiming(NamedTuple):
     """Time-outs in seconds, and limits for retries. The defaults follow from Serf's gossip tick of 0.2 s.
 
     `ask_again_s` is the wait for replies before a request is resent. `grace_s` is the wait for slow voters
@@ -70,7 +70,7 @@ class Pace(NamedTuple):
     asks: int = 4
     reads: int = 3
 
-    def for_answers_after(self, answer_s: float) -> "Pace":
+    def for_answers_after(self, answer_s: float) -> "RetryTiming":
         """The pace for voters that need `answer_s` to reply; pass 0 if that time is not known.
 
         A hook starts a process for each request, so resending too early only makes busy voters busier.
@@ -161,7 +161,7 @@ class Proposer(NamedTuple):
 
     order: Order
     electorate: Electorate
-    pace: Pace
+    pace: RetryTiming
     alive: frozenset[bytes]
     phase: OperationPhase = OperationPhase.YIELD
     attempt: bytes = b""
@@ -181,7 +181,7 @@ class Proposer(NamedTuple):
     wake_at_s: float = 0.0
     outcome: Outcome | None = None
     has_offered: bool = False
-    learning: epochs.Learning | None = None
+    learning: epochs.RecordFetch | None = None
     fetches: int = 0
 
     @property

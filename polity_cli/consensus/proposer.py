@@ -39,7 +39,15 @@ from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register, Reply, State
-from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import (
+    OperationPhase,
+    Order,
+    Outcome,
+    Proposer,
+    Purpose,
+    RetryTiming,
+    Verdict,
+)
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
 
@@ -54,7 +62,7 @@ def start(
     alive: Collection[bytes] | None,
     now_s: float,
     rng: Randomness,
-    pace: Pace = Pace(),  # noqa: B008 - immutable
+    pace: RetryTiming = RetryTiming(),  # noqa: B008 - immutable
 ) -> Step[Proposer]:
     """Start an operation.
 

@@ -56,7 +56,7 @@ from collections.abc import Collection
 
 from polity_cli.consensus import carry_over, inventory, lease_list, next_record
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
@@ -81,7 +81,7 @@ LIST_ASKS = 3
 
 def start(
     electorate: Electorate,
-    target: Roll | None,
+    target: VoterSet | None,
     *,
     node: str,
     alive: Collection[bytes] | None,

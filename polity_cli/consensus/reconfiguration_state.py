@@ -6,10 +6,10 @@ from typing import Any, NamedTuple
 from polity_cli.consensus import epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.inventory import Waiting
 from polity_cli.consensus.machine import Progress
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.tenure import Tenure
 
 Registers = dict[str, m.Register]
@@ -75,7 +75,7 @@ class ReconfigurationOutcome(NamedTuple):
     tombstones: int = 0
 
 
-class Carry(NamedTuple):
+class RoleCopyBatch(NamedTuple):
     """A batch of roles that are carried over together, at one ballot.
 
     The batch first waits for promises. Once it has sent `tenures`, one for each role, it waits for
@@ -96,7 +96,7 @@ class Carry(NamedTuple):
     wake_at_s: float = 0.0
 
 
-class Asking(NamedTuple):
+class PhaseRequest(NamedTuple):
     """The request of the current phase (`reconfiguration_steps.py`).
 
     `done_by` are the voters that have completed the phase, and `asks` counts how often the request was sent.
@@ -122,7 +122,7 @@ class Proposal(NamedTuple):
     ballot: Ballot = ZERO
     attempts: int = 0
     states: tuple[tuple[bytes, m.State], ...] = ()
-    learning: epochs.Learning | None = None
+    learning: epochs.RecordFetch | None = None
     found: tuple[tuple[bytes, Electorate], ...] = ()
     record: Electorate | None = None
     digest: bytes = b""
@@ -147,7 +147,7 @@ class Roles(NamedTuple):
     leased_s: int = 0
     leases: tuple[m.RunningLease, ...] = ()
     waiting: Waiting = ()
-    carries: tuple[Carry, ...] = ()
+    carries: tuple[RoleCopyBatch, ...] = ()
     apart: Waiting = ()
     carried: tuple[str, ...] = ()
     forgotten: tuple[str, ...] = ()
@@ -164,19 +164,19 @@ class Reconfiguration(NamedTuple):
     """
 
     electorate: Electorate
-    target: Roll | None
+    target: VoterSet | None
     claim: bytes
     node: str
     alive: frozenset[bytes]
     retry: bool = False
     message_bytes: int = 0
-    pace: Pace = Pace()
+    pace: RetryTiming = RetryTiming()
     phase: ReconfigurationPhase = ReconfigurationPhase.PREPARE
     highest_round: int = 0
-    asking: Asking = Asking()
+    asking: PhaseRequest = PhaseRequest()
     proposal: Proposal = Proposal()
     roles: Roles = Roles()
-    inherited: horizon.Inherited = horizon.Inherited()
+    inherited: horizon.NextHorizon = horizon.NextHorizon()
     outcome: ReconfigurationOutcome | None = None
 
     def with_asking(self, **fields: Any) -> "Reconfiguration":
@@ -201,7 +201,7 @@ class Reconfiguration(NamedTuple):
         return self.asking.wake_at_s
 
     @property
-    def carries(self) -> tuple[Carry, ...]:
+    def carries(self) -> tuple[RoleCopyBatch, ...]:
         return self.roles.carries
 
     @property

@@ -3,7 +3,7 @@
 from polity_cli.consensus import carry_over, epochs, horizon, lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.machine import Codec, Randomness, Step
-from polity_cli.consensus.reconfiguration_state import Asking, Reconfiguration, ReconfigurationOutcome
+from polity_cli.consensus.reconfiguration_state import PhaseRequest, Reconfiguration, ReconfigurationOutcome
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -62,7 +62,7 @@ def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
 
 def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
     """Start a phase: send its messages, and reset the count of replies."""
-    asking = Asking(change.attempt, asks=1, wake_at_s=now_s + change.wait_s)
+    asking = PhaseRequest(change.attempt, asks=1, wake_at_s=now_s + change.wait_s)
     change = change._replace(phase=phase, asking=asking).with_proposal(states=())
     return Step(change, messages(change, codec))
 

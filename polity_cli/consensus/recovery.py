@@ -15,12 +15,12 @@ other voters did not vote.
 
 from collections.abc import Mapping
 
-from polity_cli.consensus.electorate import Roll
+from polity_cli.consensus.electorate import VoterSet
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import Tenure
 
 
-def recover(promises: Mapping[bytes, State | Register], roll: Roll) -> Tenure:
+def recover(promises: Mapping[bytes, State | Register], roll: VoterSet) -> Tenure:
     """The current tenure, from the states of voters that have promised the same ballot.
 
     The promised ballot must be above every ballot that these voters accepted. `promises` maps voter ids to

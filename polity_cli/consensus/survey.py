@@ -7,7 +7,7 @@ from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 
 Head = tuple[bytes, bytes, int]
 """The first fields of a request: attempt, polity and epoch."""
@@ -36,13 +36,13 @@ class Survey(NamedTuple):
     ask: Callable[[Head], m.Query]
     kind: type[Answer]
     alive: frozenset[bytes]
-    pace: Pace = Pace()
+    pace: RetryTiming = RetryTiming()
     attempt: bytes = b""
     answers: tuple[tuple[bytes, Answer], ...] = ()
     asks: int = 0
     wake_at_s: float = 0.0
     has_offered: bool = False
-    learning: epochs.Learning | None = None
+    learning: epochs.RecordFetch | None = None
     fetches: int = 0
     outcome: SurveyOutcome | None = None
 
@@ -74,7 +74,7 @@ def start(
     alive: Collection[bytes],
     now_s: float,
     rng: Randomness,
-    pace: Pace = Pace(),  # noqa: B008 - immutable
+    pace: RetryTiming = RetryTiming(),  # noqa: B008 - immutable
 ) -> Step[Survey]:
     """Ask all voters; `kind` is the type of their replies."""
     return _enter_epoch(Survey(electorate, ask, kind, frozenset(alive), pace), electorate, now_s, rng)

@@ -11,7 +11,7 @@ from polity_cli.units.guards import inspection, neighbours
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.ties import Effect
 
 _PATIENCE_S = 5.0
@@ -21,7 +21,7 @@ _PATIENCE_S = 5.0
 def check_units() -> Iterator[Finding]:
     if not systemd.is_running():
         return
-    for tie in Tie.all():
+    for tie in ManagedService.all():
         text = tie.definition().text
         try:
             problems = [*_problems_of_members(tie), *_problems_of_supervisor(tie)]
@@ -30,7 +30,7 @@ def check_units() -> Iterator[Finding]:
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
 
 
-def _problems_of_members(tie: Tie) -> Iterator[Finding]:
+def _problems_of_members(tie: ManagedService) -> Iterator[Finding]:
     definition = tie.definition()
     states = inspection.look(definition.units)
     flaws = list(inspection.inspect(tie, definition, states))
@@ -45,7 +45,7 @@ def _problems_of_members(tie: Tie) -> Iterator[Finding]:
         yield Finding("units", WARN, advice.problem, advice.hint)
 
 
-def _problems_of_supervisor(tie: Tie) -> Iterator[Finding]:
+def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
     definition = tie.definition()
     supervisor = shell_word(tie.supervisor)
     journal = f"`journalctl -u {supervisor}` has the details"

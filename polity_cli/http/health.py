@@ -6,10 +6,10 @@ from time import monotonic
 
 from polity_cli.http.holding import VALID_S
 from polity_cli.http.quorum import TIMEOUT_S
-from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.roles import NOT_STARTED
 from polity_cli.http.server import HttpResponse
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
 
@@ -24,7 +24,7 @@ _PROBE_ROLE = "ready"
 class Health:
     """Answers by this node's report, so it agrees with `polity status`, and never touches the disk itself."""
 
-    def __init__(self, board: Board) -> None:
+    def __init__(self, board: ReportStore) -> None:
         self._board = board
         self.is_voting = False
         """Whether the voter has started, and with it the inspector."""
@@ -52,7 +52,7 @@ class ReadyRoute:
             return _response(NOT_STARTED)
         if boottime_s() < self._reader.read_s + VALID_S:
             return _response("")
-        read = self._reader.request(_PROBE_ROLE, Urgency.OWN)
+        read = self._reader.request(_PROBE_ROLE, ReadPriority.OWN)
         if not self._reader.voters.has_just_failed:
             await read.wait()
         return _response(self._reader.voters.quorum.problem)

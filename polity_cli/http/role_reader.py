@@ -28,7 +28,7 @@ _DATE_S = 0.5
 """The time limit for the start date of a tenure. Short, because the next read waits meanwhile."""
 
 
-class Urgency(IntEnum):
+class ReadPriority(IntEnum):
     """The order in which roles are read, if each needs a query of its own."""
 
     OWN = 0
@@ -64,19 +64,19 @@ class RoleReader:
         self.dates: dict[str, tuple[int, str | None]] = {}
         self.read_s = -inf
         self._view = view
-        self._wanted: dict[str, Urgency] = {}
+        self._wanted: dict[str, ReadPriority] = {}
         self._done: dict[str, asyncio.Event] = {}
         self._changed: set[str] = set()
         """The roles that may have changed hands since the read in progress started."""
         self._recent_s: dict[str, float] = {}
         """The roles that were wanted lately. They are likely to be wanted again."""
 
-    def request(self, role: str, urgency: Urgency) -> asyncio.Event:
+    def request(self, role: str, urgency: ReadPriority) -> asyncio.Event:
         """Schedule a read of `role`. The event is set when the read is over, even if it has failed.
 
         For a client, a read that is already in progress will do.
         """
-        if urgency is Urgency.AHEAD:
+        if urgency is ReadPriority.AHEAD:
             self._changed.add(role)
         self._wanted[role] = min(urgency, self._wanted.get(role, urgency))
         self.voters.has_work.set()
@@ -104,10 +104,10 @@ class RoleReader:
             return False
         self._store(found)
         read = [role for role in wanted if role in found.roles]
-        asked = {role: found.roles[role] for role in read if self._wanted[role] is not Urgency.AHEAD}
+        asked = {role: found.roles[role] for role in read if self._wanted[role] is not ReadPriority.AHEAD}
         finished = self._take(read)
         for role in self._changed.intersection(read):
-            self.request(role, Urgency.AHEAD)
+            self.request(role, ReadPriority.AHEAD)
         await self._read_dates(asked)
         for done in finished:
             done.set()
@@ -141,7 +141,7 @@ class RoleReader:
             if tenure.term and self.dates.get(role, (0, None))[0] != tenure.term:
                 if date := await self.voters.ask(_date, name, tenure, deadline):
                     self.dates[role] = date
-                is_awaited = Urgency.OWN in self._wanted.values()
+                is_awaited = ReadPriority.OWN in self._wanted.values()
                 if is_awaited or self.voters.quorum.problem or deadline.left_s() < _DATE_S / 2:
                     return
 

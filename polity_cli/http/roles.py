@@ -9,7 +9,7 @@ from polity_cli.errors import BadInput
 from polity_cli.http.holding import REFRESH_S, TenureReading, holds, is_valid
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import TIMEOUT_S
-from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.server import BadRequest, HttpResponse
 from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
@@ -69,12 +69,12 @@ class RoleRoute:
         reading = self._reader.readings.get(role)
         is_news = tenure.holder == self._view.node if reading is None else tenure.term > reading.tenure.term
         if is_news:
-            self._reader.request(role, Urgency.AHEAD)
+            self._reader.request(role, ReadPriority.AHEAD)
 
     def _request(self, role: str) -> asyncio.Event:
         reading = self._reader.readings.get(role)
         is_own = reading is not None and reading.tenure.holder == self._view.node
-        return self._reader.request(role, Urgency.OWN if is_own else Urgency.ASKED)
+        return self._reader.request(role, ReadPriority.OWN if is_own else ReadPriority.ASKED)
 
     def _valid_reading(self, role: str) -> TenureReading | None:
         reading = self._reader.readings.get(role)

@@ -16,11 +16,11 @@ from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.hosts import Hosts
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import Quorum
-from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import Server
 from polity_cli.http.unknown_names import UnknownNames
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors
@@ -37,7 +37,7 @@ class HttpService:
     The state of the routes belongs to the event loop of `run`, and no other thread writes it.
     """
 
-    def __init__(self, settings: Settings, board: Board) -> None:
+    def __init__(self, settings: Settings, board: ReportStore) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
@@ -106,7 +106,7 @@ class HttpService:
         await disk.run(self._client.read_disk, node)
         for role, claim in (await self._view.load(path, node)).items():
             if role not in readings or readings[role].tenure.claim != claim:
-                self._reader.request(role, Urgency.AHEAD)
+                self._reader.request(role, ReadPriority.AHEAD)
         self._roles.started.set()
         self.is_answering.set()
         await asyncio.gather(self._reader.run(), self._unknown.run(), self._view.run(path, held_roles))

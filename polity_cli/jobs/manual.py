@@ -24,7 +24,7 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import Job
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.retries import described
-from polity_cli.run.slots.runs import Fate, read_runs
+from polity_cli.run.slots.runs import SlotOutcome, read_runs
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -43,7 +43,7 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
     """
     tenure = session.tenure_of(session.name_of(role, deadline=deadline), deadline=deadline)
     runs = read_runs(session, role, 1, deadline=deadline)
-    if runs and runs[0].fate is Fate.RUNNING:
+    if runs and runs[0].fate is SlotOutcome.RUNNING:
         raise SlotTaken(f"nothing was started: {described(role, runs[0])}", hint=_hint(role))
     if not tenure.has_had(due):
         return due

@@ -20,7 +20,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.units import job_lock
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.report import NodeReport, Phase
 
 _POLL_S = 0.5
@@ -79,7 +79,7 @@ class OwnService:
     def stoppable(self) -> Iterator[None]:
         """Have the service's supervisor keep the role through a clean stop during this block."""
         with ExitStack() as stack:
-            for tie in Tie.all():
+            for tie in ManagedService.all():
                 if composed(tie.definition().role) == composed(self._role):
                     stack.enter_context(job_lock.held(tie))
             yield

@@ -16,7 +16,7 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, Patience, blocked, soon
+from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, soon
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
@@ -32,7 +32,7 @@ REJOIN_S = 45.0
 _WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows how far the service is"
 
 
-class Arrival:
+class TargetStartup:
     """The terms of `seat` after `term`, in which one of the `candidates` should bring the service up.
 
     `reporting` are nodes that are known to report the service. All properties are as of the last `look`.
@@ -169,15 +169,15 @@ class Arrival:
         return max((work.failure for work in view.work(self.seat).get(node, ())), default="")
 
 
-class Return:
+class MoveBack:
     """Brings a service back to `node` after its arrival has failed. A run must stand by there in time."""
 
-    def __init__(self, failed: Arrival, node: str) -> None:
+    def __init__(self, failed: TargetStartup, node: str) -> None:
         self._node = node
         self._seat = failed.seat
         self._failed_on = {failed_node for failed_node, _ in failed.ends}
         self._stand_by_deadline = Deadline(REJOIN_S)
-        self._arrival = Arrival(failed.seat, failed.tenure.term - 1, [node], failed.reporting)
+        self._arrival = TargetStartup(failed.seat, failed.tenure.term - 1, [node], failed.reporting)
 
     @property
     def outcome(self) -> str:
@@ -226,7 +226,7 @@ def reporting_nodes(view: View, seat: str) -> list[str]:
     return [node for node, runs in view.work(seat).items() if any(work.is_running for work in runs)]
 
 
-def wait_until_up(patience: Patience, arrival: Arrival, node: str, previous: str | None) -> None:
+def wait_until_up(patience: RetryLoop, arrival: TargetStartup, node: str, previous: str | None) -> None:
     """Return once the service is stable on `node`.
 
     If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
@@ -243,7 +243,7 @@ def wait_until_up(patience: Patience, arrival: Arrival, node: str, previous: str
     if arrival.is_steady and arrival.tenure.holder == node:
         return
     why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
-    back = Return(arrival, previous or node)
+    back = MoveBack(arrival, previous or node)
     with suppress(StillWorking):
         patience.until(back.look)
     raise StillWorking(

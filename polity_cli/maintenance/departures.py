@@ -19,7 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
 
-class Departure(NamedTuple):
+class ReleasedRole(NamedTuple):
     """A role that has left the node after `term`. With `start_by`, a standby is expected to start it."""
 
     term: int
@@ -30,7 +30,7 @@ class LeavingCommands:
     """The commands of `node`, each known by its role and term. `under_way` has those that are awaited now."""
 
     def __init__(self, node: str, services: MovedServices) -> None:
-        self.under_way: dict[str, Departure] = {}
+        self.under_way: dict[str, ReleasedRole] = {}
         self._node = node
         self._services = services
         self._seen: set[tuple[str, int]] = set()
@@ -59,7 +59,7 @@ class LeavingCommands:
         if not stragglers:
             return None
         role, term = min(stragglers)
-        self.under_way[role] = Departure(term)
+        self.under_way[role] = ReleasedRole(term)
         return self._leaving(role)
 
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
@@ -88,7 +88,7 @@ class LeavingCommands:
                     self._seen.add((role, lease.term))
             self._asked.add((role, tenure.term))
 
-    def _await(self, session: Session, role: str, departure: Departure) -> Obstacle | None:
+    def _await(self, session: Session, role: str, departure: ReleasedRole) -> Obstacle | None:
         """Return an obstacle until the command has ended, and an expected successor has started."""
         is_start_expected = departure.start_by is not None and departure.start_by.left_s() > 0
         if is_start_expected and _seems_in_hand_over(session, role, departure.term):

@@ -26,10 +26,10 @@ from polity_cli.maintenance.node_checks import (
     check_dispensable,
     check_no_pin_on,
 )
-from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
-from polity_cli.run.takeover import Lapses
+from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
 
 
@@ -49,10 +49,10 @@ class Drain:
         """Warnings: the objections that did not stop a move, and what the drain could not observe."""
         self._reason = reason
         self._force = force
-        self._lapses = Lapses()
+        self._lapses = DeadRunDetector()
         self._tenures_at_start: dict[str, Tenure] = {}
 
-    def run(self, patience: Patience) -> None:
+    def run(self, patience: RetryLoop) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
         patience.until(self._find_node)
         checks = NodeChecks(self.node, self._lapses)
@@ -74,7 +74,7 @@ class Drain:
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
 
-    def _evacuate(self, patience: Patience, admission: DrainAdmission, checks: NodeChecks) -> None:
+    def _evacuate(self, patience: RetryLoop, admission: DrainAdmission, checks: NodeChecks) -> None:
         services = MovedServices(self.node)
         services.note_serving(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:

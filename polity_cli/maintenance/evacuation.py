@@ -17,16 +17,16 @@ from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.arrival import Arrival, reporting_nodes
+from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.confirmation import StandbyConfirmation
-from polity_cli.maintenance.departures import Departure, LeavingCommands
+from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
 from polity_cli.maintenance.refusals import warning
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.run.takeover import FIRST_LEASE_S, Lapses
+from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -54,7 +54,7 @@ class Evacuation:
     """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
 
     def __init__(
-        self, orders: DrainRequest, checks: NodeChecks, services: MovedServices, lapses: Lapses
+        self, orders: DrainRequest, checks: NodeChecks, services: MovedServices, lapses: DeadRunDetector
     ) -> None:
         self.moved: list[str] = []
         self.warnings: list[str] = []
@@ -187,7 +187,7 @@ class Evacuation:
         del self._confirmations[role]
         self._warn(result)
         if kind is Kind.SERVICE:
-            arrival = Arrival(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
+            arrival = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
             self._services.arrivals[role] = arrival
         left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
@@ -214,9 +214,9 @@ class Evacuation:
     ) -> str:
         outcome = session.recall(role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=soon())
         if outcome.verdict is Verdict.GUARD:  # something else has ended the term, so no start is owed
-            self._departures.under_way[role] = Departure(tenure.term)
+            self._departures.under_way[role] = ReleasedRole(tenure.term)
         elif outcome.verdict is not Verdict.NO_QUORUM:
-            self._departures.under_way[role] = Departure(tenure.term, start_by)
+            self._departures.under_way[role] = ReleasedRole(tenure.term, start_by)
         decided(session, Purpose.RECALL, role, outcome)
         if outcome.verdict is not Verdict.RECALLED:
             return "is changing hands"

@@ -13,7 +13,7 @@ from polity_cli.client.session import TENURES, Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
-from polity_cli.maintenance.arrival import Arrival, reporting_nodes
+from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.node_checks import MUST_STAY_UP
 from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
@@ -30,7 +30,7 @@ class Failure(NamedTuple):
     """Why a drain gives up. If the service `was_settled` elsewhere, repairs on the node may have begun."""
 
     text: str
-    arrival: Arrival
+    arrival: TargetStartup
     was_settled: bool
 
 
@@ -43,12 +43,12 @@ class MovedServices:
     """The services that have left `node`. `failure` is set once one of them will not come up."""
 
     def __init__(self, node: str) -> None:
-        self.arrivals: dict[str, Arrival] = {}
+        self.arrivals: dict[str, TargetStartup] = {}
         self.failure: Failure | None = None
         self._node = node
         self._serving: dict[str, int] = {}
         """The term of each service that the node held at the previous poll."""
-        self._returned: dict[str, Arrival] = {}
+        self._returned: dict[str, TargetStartup] = {}
         """The services that had left the node, and whose role it holds again."""
         self._without_standby: list[str] = []
         self._settled: set[str] = set()
@@ -170,7 +170,7 @@ class MovedServices:
         # A standby whose last start failed is still in the queue, and will get another try.
         candidates = {*view.places(seat), *(entry.holder for entry in log if entry.holder)}
         candidates -= view.drained.keys()
-        self.arrivals[seat] = Arrival(seat, log[-1].term, candidates, reporting_nodes(view, seat))
+        self.arrivals[seat] = TargetStartup(seat, log[-1].term, candidates, reporting_nodes(view, seat))
         was_paused = any(entry.holder == PAUSED for entry in log)
         if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
             self._settled.add(seat)

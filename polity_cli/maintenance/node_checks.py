@@ -15,7 +15,7 @@ from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.maintenance.refusals import refusal
 from polity_cli.membership.voters import VoterStatus, voter_list
-from polity_cli.run.takeover import Lapses
+from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
 from polity_cli.view.objections import Concern, objections
 from polity_cli.view.policy import Operation, ruling
@@ -52,7 +52,7 @@ def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure]) 
 class NodeChecks:
     """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
 
-    def __init__(self, node: str, lapses: Lapses) -> None:
+    def __init__(self, node: str, lapses: DeadRunDetector) -> None:
         self._node = node
         self._lapses = lapses
         self._stood_by: dict[str, Deadline] = {}

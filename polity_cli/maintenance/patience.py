@@ -38,7 +38,7 @@ def blocked(seat: str, node: str) -> Obstacle:
     )
 
 
-class Patience:
+class RetryLoop:
     """Each try has a session of its own, so a long wait outlasts a restart of Serf or of the agent.
 
     `report` hears of each new obstacle. Without `retry`, a missing quorum ends the work before it has begun.

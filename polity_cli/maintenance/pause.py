@@ -17,12 +17,12 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
+from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_words
 from polity_cli.maintenance.refusals import refusal, warning
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.run.takeover import Lapses
+from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -45,11 +45,11 @@ class Pause:
         self._seats = seats
         self._reason = reason
         self._force = force
-        self._lapses = Lapses()
+        self._lapses = DeadRunDetector()
         self._found_paused: set[str] = set()
         """The seats that another command has paused."""
 
-    def run(self, patience: Patience) -> None:
+    def run(self, patience: RetryLoop) -> None:
         """Return when no command of the role runs or can start. Raises PolityError."""
         patience.until(self._prepare)
         patience.until(self._take_seats)

@@ -18,7 +18,7 @@ from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.maintenance import pin_cases
-from polity_cli.maintenance.patience import Obstacle, Patience, blocked, decided, first_obstacle, soon
+from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE, Case, changing_hands
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
@@ -51,7 +51,7 @@ class Pinning:
         self._unhealthy: set[str] = set()
         """The seats that were not up when they were pinned. Under a pin, no health check shows that."""
 
-    def run(self, patience: Patience) -> None:
+    def run(self, patience: RetryLoop) -> None:
         """Return when each holder has dropped its deadline. Raises PolityError."""
         patience.until(self._find_seats)
         try:
@@ -201,7 +201,7 @@ class Unpinning:
         """The seats that have returned to their pause."""
         self._open: list[str] = []
 
-    def run(self, patience: Patience) -> None:
+    def run(self, patience: RetryLoop) -> None:
         """Return when each holder has its deadline again. Raises PolityError."""
         patience.until(self._find_seats)
         patience.until(self._unpin_all)

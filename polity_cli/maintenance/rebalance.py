@@ -14,12 +14,12 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import BadInput, NoQuorum, Pinned, SerfError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import balance
-from polity_cli.maintenance.arrival import Arrival, reporting_nodes, wait_until_up
+from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes, wait_until_up
 from polity_cli.maintenance.balance import Move
 from polity_cli.maintenance.confirmation import StandbyConfirmation, ask_to_renew
 from polity_cli.maintenance.layout import Layout
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import warning
 from polity_cli.transport.port import ANSWER_S
@@ -74,13 +74,13 @@ class Rebalance:
             self.load[move.source] -= 1
             self.load[move.target] += 1
 
-    def run(self, patience: Patience) -> None:
+    def run(self, patience: RetryLoop) -> None:
         """Return when no move is left. Raises PolityError, also if a service fails on its new node."""
         patience.until(self._begin_next_move)
         while self._transfer is not None:
             move, term, view = self._transfer
             self._warn(view, move)
-            arrival = Arrival(move.seat, term, [move.target], reporting_nodes(view, move.seat))
+            arrival = TargetStartup(move.seat, term, [move.target], reporting_nodes(view, move.seat))
             wait_until_up(patience, arrival, move.target, move.source)
             if arrival.doubt:
                 self.doubts.append(arrival.doubt)

@@ -15,9 +15,9 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.arrival import Arrival, reporting_nodes, wait_until_up
+from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes, wait_until_up
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, Patience, decided, soon
+from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import refusal, warning
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
@@ -78,7 +78,7 @@ class Transfer:
             self.warnings = []
         return outcome
 
-    def attempt_after_jobs(self, patience: Patience, role: str) -> Outcome:
+    def attempt_after_jobs(self, patience: RetryLoop, role: str) -> Outcome:
         """Repeat `attempt` until no `--with` job is running. Raises StillWorking if the time runs out."""
         outcomes = []
 
@@ -95,12 +95,12 @@ class Transfer:
         patience.until(step)
         return outcomes[-1]
 
-    def await_service(self, patience: Patience, outcome: Outcome) -> Arrival:
+    def await_service(self, patience: RetryLoop, outcome: Outcome) -> TargetStartup:
         """Wait until the service is stable on the target of a successful transfer. Raises StillWorking."""
         given = outcome.tenure
         assert given is not None
         target = str(given.holder)
-        arrival = Arrival(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
+        arrival = TargetStartup(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
         wait_until_up(patience, arrival, target, outcome.previous_holder)
         return arrival
 

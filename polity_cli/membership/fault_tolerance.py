@@ -1,6 +1,6 @@
 """Advice for an electorate in which no voter may fail."""
 
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 
 
 def advice(electorate: Electorate) -> str:
@@ -13,7 +13,7 @@ def advice(electorate: Electorate) -> str:
     )
 
 
-def way_to_spare(roll: Roll) -> str:
+def way_to_spare(roll: VoterSet) -> str:
     """What to do so that one of these voters may fail."""
     if roll.n < 3:
         return "run 3 voters or more"

@@ -45,7 +45,7 @@ from polity_cli.wire import electorate_codec
 _STAMP = "%Y%m%dT%H%M%SZ"
 
 
-class Remembered(NamedTuple):
+class LatestTenure(NamedTuple):
     """The newest tenure of a role in a ledger.
 
     `known` is "confirmed", "accepted" or "promised". The ballots serve to compare ledgers.
@@ -66,7 +66,7 @@ class LedgerContent(NamedTuple):
     node: str
     me: VoterIdentity
     electorate: Electorate
-    roles: tuple[Remembered, ...]
+    roles: tuple[LatestTenure, ...]
 
 
 class Rescued(NamedTuple):
@@ -80,7 +80,7 @@ class Rescued(NamedTuple):
     kept: str
     record: str
 
-    def changes(self) -> list[tuple[Remembered, int]]:
+    def changes(self) -> list[tuple[LatestTenure, int]]:
         """Each role's new tenure, with `known` as before the rescue, and its old term (0 if it had none)."""
         old = {row.role: row for row in self.before.roles}
         return [
@@ -229,7 +229,7 @@ def _read_memory(ledger: Ledger, node: str) -> LedgerContent:
         register = ledger.register(role)
         tenure, known = rules.newest(register)
         ballots = str(register.accepted), str(register.promised)
-        roles.append(Remembered(role, tenure.holder, tenure.term, known, *ballots))
+        roles.append(LatestTenure(role, tenure.holder, tenure.term, known, *ballots))
     return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), tuple(roles))
 
 

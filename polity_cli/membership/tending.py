@@ -21,7 +21,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.voter.identity import Identity
 
 
-class ElectorateTender:
+class MembershipMaintainer:
     """Each of its two loops needs a thread. `on_votes` hears in each round whether this node is a voter."""
 
     def __init__(

@@ -1,8 +1,8 @@
 """Lists the voters and their state, and changes the electorate.
 
-A `Wish` (`consensus/enrolment.py`) says which voters to add or remove, and a `RollPlan` shows its effect.
-Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate at the
-same time. A change under way is completed first, and the wish is then applied to the new electorate.
+A `VoterChange` (`consensus/enrolment.py`) says which voters to add or remove, and a `VoterSetPlan` shows its
+effect. Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate
+at the same time. A change under way is completed first, and the wish is then applied to the new electorate.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -12,8 +12,8 @@ from polity_cli.client.electorate import newest_electorate, rolled_back_voters
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
-from polity_cli.consensus.enrolment import Wish, wish_of
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
+from polity_cli.consensus.enrolment import VoterChange, wish_of
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
@@ -86,11 +86,11 @@ class VoterList(NamedTuple):
         return self._replace(voters=tuple(rows))
 
 
-class RollPlan(NamedTuple):
+class VoterSetPlan(NamedTuple):
     """The effect of a wish: the current and the new roll, and how many voters of each answer now."""
 
     electorate: Electorate
-    target: Roll
+    target: VoterSet
     enrols: tuple[str, ...]
     strikes: tuple[str, ...]
     answer_before: int
@@ -158,14 +158,14 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     return VoterList(electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present)
 
 
-def plan(wish: Wish, found: VoterList) -> RollPlan:
+def plan(wish: VoterChange, found: VoterList) -> VoterSetPlan:
     """The effect of a wish. Raises BadInput if the quorum rule does not fit the new number of voters."""
     electorate = found.electorate
     target = wish.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
     present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
-    return RollPlan(
+    return VoterSetPlan(
         electorate,
         target,
         tuple(sorted(e.node for e in set(target.voters) - now)),
@@ -175,7 +175,7 @@ def plan(wish: Wish, found: VoterList) -> RollPlan:
     )
 
 
-def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wish:
+def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> VoterChange:
     """The wish to enrol these nodes. Raises BadInput and Unfit unless each of them answers as a voter."""
     present = dict(found.present)
     members = {node.name: node for node in session.members()}
@@ -205,10 +205,10 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Wis
                 "own",
             )
         enrol.append(Enrolled(present[name], name))
-    return Wish(enrol=tuple(enrol))
+    return VoterChange(enrol=tuple(enrol))
 
 
-def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> Wish:
+def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> VoterChange:
     """The wish to remove these nodes from the electorate.
 
     Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
@@ -219,10 +219,10 @@ def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection
     for name in names:
         if name not in enrolled and known_as(name, members) not in members:
             raise BadInput(f"{name} is not enrolled", hint=f"the voters are {', '.join(enrolled)}")
-    return Wish(strike=names)
+    return VoterChange(strike=names)
 
 
-def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> Wish:
+def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> VoterChange:
     """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
     old = known_as(old, [e.node for e in found.electorate.voters])
     members = [node.name for node in session.members()]
@@ -238,7 +238,7 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> W
     return wish._replace(strike=removal.strike - {new})
 
 
-def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> Wish:
+def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> VoterChange:
     """The wish to enrol every member with the voters' tag that answers, and to remove the nodes `gone`."""
     members = session.members()
     tagged = {node.name for node in members if node.is_live_voter} - found.disk_faults.keys()
@@ -251,7 +251,7 @@ def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -
 
 def carry_out(
     session: Session,
-    wish: Wish,
+    wish: VoterChange,
     found: VoterList,
     *,
     deadline: Deadline,
@@ -305,7 +305,7 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
     return found
 
 
-def rule_with(roll: Roll, percent: float | None, min_votes: int | None) -> QuorumRule:
+def rule_with(roll: VoterSet, percent: float | None, min_votes: int | None) -> QuorumRule:
     """The quorum rule of a roll, with another percentage (50 to 100) or minimum if given. Raises BadInput."""
     share = roll.rule.millionths / 1_000_000 if percent is None else percent / 100
     return QuorumPercentage(share, roll.rule.min_votes if min_votes is None else min_votes)

@@ -28,7 +28,7 @@ class IncidentKind(StrEnum):
     """A voter cannot read the status, for another reason than a lost quorum."""
 
 
-class Told(IntEnum):
+class DeliveryStage(IntEnum):
     """How much of an incident the receiver knows."""
 
     NOTHING = 0
@@ -55,13 +55,13 @@ class Incident(NamedTuple):
     began_at: int = 0
     ended_at: int = 0
     outcome: str = ""
-    told: Told = Told.NOTHING
+    told: DeliveryStage = DeliveryStage.NOTHING
     serial: int = 0
     """A Lamport time of the last change, so that no wrong clock decides what is forgotten."""
 
     @property
-    def to_tell(self) -> Told:
-        return Told.ALL if self.ended_at else Told.BEGINNING
+    def to_tell(self) -> DeliveryStage:
+        return DeliveryStage.ALL if self.ended_at else DeliveryStage.BEGINNING
 
 
 class Journal:
@@ -76,8 +76,8 @@ class Journal:
             by_id[incident.id] = _combined(by_id.get(incident.id, incident), incident)
         self.open = [incident for incident in by_id.values() if not incident.ended_at]
         ended = [incident for incident in by_id.values() if incident.ended_at]
-        told = [incident for incident in ended if incident.told == Told.ALL]
-        untold = [incident for incident in ended if incident.told < Told.ALL]
+        told = [incident for incident in ended if incident.told == DeliveryStage.ALL]
+        untold = [incident for incident in ended if incident.told < DeliveryStage.ALL]
         self._incidents = sorted([*self.open, *_newest(told), *_newest(untold)])
         self.untold = [incident for incident in self if incident.told < incident.to_tell]
         self.digest = _digest(self._incidents)
@@ -121,7 +121,7 @@ def _digest(incidents: Iterable[Incident]) -> str:
 
 def _data_of(incident: Incident) -> dict[str, object]:
     # Nobody needs the words of what is told and over, and the journal shares a link with the beats.
-    if incident.told == Told.ALL:
+    if incident.told == DeliveryStage.ALL:
         incident = incident._replace(text="", hint="", outcome="")
     fields = incident._asdict() | {"told": int(incident.told)}
     return {key: value for key, value in fields.items() if value}
@@ -136,7 +136,7 @@ def incidents_in(data: object) -> Iterator[Incident]:
             continue
         incident = Incident(**_valid_fields(fields))
         if incident.id:
-            yield incident._replace(told=Told(min(incident.told, incident.to_tell)))
+            yield incident._replace(told=DeliveryStage(min(incident.told, incident.to_tell)))
 
 
 def _valid_fields(fields: Mapping[str, object]) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.config.notify import DEFAULT_RUNBOOK, NotifySettings
-from polity_cli.notify.journal import Incident, IncidentKind, Told
+from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind
 from polity_cli.status.work import Level
 from polity_cli.system.manual import manual_page
 
@@ -115,7 +115,7 @@ def _label(incident: Incident, open_subjects: Collection[str]) -> _Label:
         return _Label.MOVED
     if not incident.ended_at:
         return _Label.FAIL if incident.level == Level.ERROR else _Label.WARN
-    if incident.told == Told.NOTHING or incident.subject in open_subjects:
+    if incident.told == DeliveryStage.NOTHING or incident.subject in open_subjects:
         return _Label.OVER
     return _Label.OK
 

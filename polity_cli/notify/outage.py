@@ -8,7 +8,7 @@ meets the others at once. If most voters are fresh together, all of them were do
 from collections.abc import Collection
 from math import inf
 
-from polity_cli.notify.journal import Incident, IncidentKind, Journal, Told
+from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind, Journal
 from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.status.work import ServiceState, few
 
@@ -25,7 +25,7 @@ class OutageDetector:
         self._node = node
         self._boot = boot
         self._has_quorum_since_s = inf
-        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=Told.ALL)
+        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=DeliveryStage.ALL)
 
     def is_fresh(self, journal: Journal) -> bool:
         return bool(self._boot) and all(incident.id != self.mark.id for incident in journal)

@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.notify.all_clear import may_be_hidden, outcome_of
-from polity_cli.notify.journal import Incident, IncidentKind, Journal, Told
+from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind, Journal
 from polity_cli.notify.snapshot import Moment, Retries, StatusSnapshot, find_row, is_unsettled
 from polity_cli.notify.subjects import is_failed_job, subject_of, subject_of_take_overs
 from polity_cli.notify.takeovers import TakeOver
 from polity_cli.run.reasons import LEFT_HELD, WHY_LEFT_HELD
 from polity_cli.run.slots.cron import time_of
-from polity_cli.run.slots.runs import Fate
+from polity_cli.run.slots.runs import SlotOutcome
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, ScheduledJob, Work
 from polity_cli.system.clock import backoff_s
@@ -50,7 +50,7 @@ _ERRORS_OF_ONE_NODE = (
 """These errors of a role stay on their node, however well the role runs elsewhere."""
 
 
-class _Suspect(NamedTuple):
+class _PendingProblem(NamedTuple):
     """A problem that has not lasted long enough yet."""
 
     first_at: int
@@ -64,7 +64,7 @@ class Tracker:
     def __init__(self, warn_after_s: float) -> None:
         self.has_had_quorum = False
         self._warn_after_s = warn_after_s
-        self._suspects: dict[str, _Suspect] = {}
+        self._suspects: dict[str, _PendingProblem] = {}
         self._previous: Collection[str] = ()
         """The subjects of the problems in the previous snapshot."""
         self._gone_since: dict[str, Moment] = {}
@@ -101,11 +101,11 @@ class Tracker:
             if self._stays_suspect(subject, now, may_be_present=subject in present or not is_known)
         }
         for subject in present:
-            suspect = self._suspects.get(subject, _Suspect(now.at, now.s))
+            suspect = self._suspects.get(subject, _PendingProblem(now.at, now.s))
             more_s = now.s - suspect.seen_s
             if subject not in self._previous:
                 more_s = min(more_s, _FLICKER_S)
-            self._suspects[subject] = _Suspect(suspect.first_at, now.s, suspect.lasted_s + more_s)
+            self._suspects[subject] = _PendingProblem(suspect.first_at, now.s, suspect.lasted_s + more_s)
         self._previous = set(present)
 
     def _stays_suspect(self, subject: str, now: Moment, *, may_be_present: bool) -> bool:
@@ -172,7 +172,7 @@ class Tracker:
                 hint = "While the role keeps moving this often, its take-overs are not reported"
                 incident = incident._replace(hint=f"{incident.hint}. {hint}")
             if self._ends_an_error(move, journal) or counts[incident.subject] > _MOST_TAKE_OVERS:
-                incident = incident._replace(told=Told.ALL)
+                incident = incident._replace(told=DeliveryStage.ALL)
             yield incident
 
     def _ends_an_error(self, move: TakeOver, journal: Journal) -> bool:
@@ -196,7 +196,7 @@ def _delay_for_retries_s(job: ScheduledJob, retries: Retries) -> float:
     last = job.last
     if last is None:
         return _CONFIRM_S
-    if last.fate is Fate.RUNNING and last.attempt > 1:
+    if last.fate is SlotOutcome.RUNNING and last.attempt > 1:
         return inf  # an attempt that hangs becomes the problem `overrun`
     if last.attempt > retries.most:
         return _CONFIRM_S

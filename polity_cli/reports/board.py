@@ -36,7 +36,7 @@ _RUNS_RETURN_S = 10.0
 Reply = Callable[[Body], object]
 
 
-class _BoardEntry(NamedTuple):
+class _ReportEntry(NamedTuple):
     work: WorkReport
     since_s: float
     reply: Reply
@@ -44,7 +44,7 @@ class _BoardEntry(NamedTuple):
     """What the run was last told."""
 
 
-class Board:
+class ReportStore:
     """Thread-safe. `wake` is called when the inspector has something to do, and must not block."""
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class Board:
         self.reloaded_at = 0.0
         self._lock = threading.Lock()
         self._started_s = monotonic()
-        self._entries: dict[object, _BoardEntry] = {}
+        self._entries: dict[object, _ReportEntry] = {}
         self._remembered: dict[str, WorkReport] = {}
         self._found = NodeReport()
         self._log_level = ""
@@ -83,7 +83,7 @@ class Board:
             self._settle([self._entries[key]] if key in self._entries else [])
             self._remember(work)
             if work.kind == Kind.SERVICE:
-                self._entries[key] = _BoardEntry(work, monotonic() - work.phase_s, reply)
+                self._entries[key] = _ReportEntry(work, monotonic() - work.phase_s, reply)
                 self._update_runs()
 
     def _remember(self, told: WorkReport) -> None:
@@ -120,7 +120,7 @@ class Board:
             if not members.isdisjoint(work.members):
                 del self._remembered[role]
 
-    def _settle(self, entries: Iterable[_BoardEntry]) -> None:
+    def _settle(self, entries: Iterable[_ReportEntry]) -> None:
         """A start that has succeeded clears the failure of an earlier one."""
         for work, since_s, *_ in entries:
             if work.phase == Phase.UP and monotonic() >= since_s + STEADY_S and self._failure_of(work.role):
@@ -143,7 +143,7 @@ class Board:
             for entry in self._entries.values():
                 self._reply_to(entry)
 
-    def _reply_to(self, entry: _BoardEntry) -> None:
+    def _reply_to(self, entry: _ReportEntry) -> None:
         reply: dict[str, object] = {"is_unfit": entry.is_unfit}
         if self._log_level and entry.work.origin == Origin.TIE:  # the log of any other run is its user's
             reply["log_level"] = self._log_level

@@ -13,7 +13,7 @@ from polity_cli.client.connect import OwnLedger, check_reload
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, PolityError
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system import files
 from polity_cli.system.stop import Stop
@@ -34,7 +34,7 @@ class Inspector:
 
     def __init__(
         self,
-        board: Board,
+        board: ReportStore,
         settings: Settings,
         node: str,
         load_settings: Callable[[], Settings],

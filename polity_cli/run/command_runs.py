@@ -12,7 +12,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
-from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -101,7 +101,7 @@ def _slot_run(run: Run, ended: Ended) -> SlotRun:
     took_s = boottime_s() - run.held.confirmed_s
     begun = SlotRun(
         run.job.plain_slot,
-        Fate.RUNNING,
+        SlotOutcome.RUNNING,
         run.node,
         run.held.tenure.term,
         int(now_s - took_s),

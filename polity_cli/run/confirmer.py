@@ -84,7 +84,7 @@ class Confirmer:
         with _lock:
             is_new = self._key not in _beaters
             if is_new:
-                _beaters[self._key] = _Beater(self._key)
+                _beaters[self._key] = _HeartbeatThread(self._key)
             beater = _beaters[self._key]
             self._limiter = beater.limiters[self.bounds]
             beater.roles = (*beater.roles, self)
@@ -194,7 +194,7 @@ class Confirmer:
             self.late_s = inf
 
 
-class _Beater:
+class _HeartbeatThread:
     """The thread for the roles of one client, node and polity. It ends with the last role."""
 
     def __init__(self, key: _Key) -> None:
@@ -350,6 +350,6 @@ def _forget_beaters() -> None:
 
 
 _lock = threading.Lock()
-_beaters: dict[_Key, _Beater] = {}
+_beaters: dict[_Key, _HeartbeatThread] = {}
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_beaters)

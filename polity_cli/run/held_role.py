@@ -10,7 +10,7 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.hints import Hint
@@ -40,7 +40,7 @@ class HeldRole(NamedTuple):
     def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:
         """Borrow a session in which neither a Serf that hangs nor a lost message costs much of the grace."""
         grace_s = self.job.bounds.grace_s
-        pace = Pace(ask_again_s=min(Pace().ask_again_s, grace_s / 5))
+        pace = RetryTiming(ask_again_s=min(RetryTiming().ask_again_s, grace_s / 5))
         holding = HolderTerms(
             self.node, self.electorate, serf_limit_s=min(limit_s, grace_s / 4), role=self.job.role, pace=pace
         )

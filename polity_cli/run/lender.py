@@ -11,7 +11,7 @@ from polity_cli.system.log import logger, occurrence
 from polity_cli.voter.ledger import Ledger, ledger_path
 
 
-class Lender:
+class RunFileService:
     """Each method belongs to one thread, and logs its failures."""
 
     def __init__(self, state_dir: str, namespace: str, node: str) -> None:

@@ -111,7 +111,7 @@ class Cause(Enum):
     """Another node has the role, a user gave the reason, or there is none."""
 
 
-class _Means(Flag):
+class _CauseEffects(Flag):
     """What follows from a cause. The properties of `Ending` explain each flag."""
 
     FAILURE = auto()
@@ -123,23 +123,23 @@ class _Means(Flag):
     BY_OTHERS = auto()
 
 
-_CRASH = _Means.FAILURE | _Means.UNPLANNED | _Means.RETRY
-_LOSS = _Means.LOST_LEASE | _Means.OUTAGE | _Means.UNPLANNED | _Means.RETRY
+_CRASH = _CauseEffects.FAILURE | _CauseEffects.UNPLANNED | _CauseEffects.RETRY
+_LOSS = _CauseEffects.LOST_LEASE | _CauseEffects.OUTAGE | _CauseEffects.UNPLANNED | _CauseEffects.RETRY
 _MEANINGS = {
     Cause.ENDED: _CRASH,
     Cause.TIMED_OUT: _CRASH,
     Cause.UNHEALTHY: _CRASH,
-    Cause.KILLED: _CRASH | _Means.OUTAGE,
-    Cause.DETACHED: _Means.FAILURE | _Means.UNPLANNED,
-    Cause.NOT_STARTED: _Means.FAILURE,
-    Cause.LEASE_OVER: _LOSS | _Means.BY_OTHERS,
-    Cause.UNCONFIRMED: _LOSS | _Means.WITHDRAWN,
-    Cause.LOCK_LOST: _LOSS | _Means.WITHDRAWN,
-    Cause.HOLDER_GONE: _LOSS | _Means.WITHDRAWN | _Means.BY_OTHERS,
-    Cause.WATCHDOG_KILLED: _Means.UNPLANNED | _Means.RETRY | _Means.WITHDRAWN,
-    Cause.STOPPED: _Means.RETRY,
-    Cause.DRAINED: _Means.RETRY | _Means.WITHDRAWN,
-    Cause.OTHER: _Means.WITHDRAWN,
+    Cause.KILLED: _CRASH | _CauseEffects.OUTAGE,
+    Cause.DETACHED: _CauseEffects.FAILURE | _CauseEffects.UNPLANNED,
+    Cause.NOT_STARTED: _CauseEffects.FAILURE,
+    Cause.LEASE_OVER: _LOSS | _CauseEffects.BY_OTHERS,
+    Cause.UNCONFIRMED: _LOSS | _CauseEffects.WITHDRAWN,
+    Cause.LOCK_LOST: _LOSS | _CauseEffects.WITHDRAWN,
+    Cause.HOLDER_GONE: _LOSS | _CauseEffects.WITHDRAWN | _CauseEffects.BY_OTHERS,
+    Cause.WATCHDOG_KILLED: _CauseEffects.UNPLANNED | _CauseEffects.RETRY | _CauseEffects.WITHDRAWN,
+    Cause.STOPPED: _CauseEffects.RETRY,
+    Cause.DRAINED: _CauseEffects.RETRY | _CauseEffects.WITHDRAWN,
+    Cause.OTHER: _CauseEffects.WITHDRAWN,
 }
 """The one answer to "did the run fail?". It does not apply to a command that has ended with 0."""
 
@@ -158,39 +158,39 @@ class Ending(NamedTuple):
     @property
     def is_failure(self) -> bool:
         """Whether the work has failed on its node, as opposed to being stopped or cut off."""
-        return self._means(_Means.FAILURE)
+        return self._means(_CauseEffects.FAILURE)
 
     @property
     def is_unplanned(self) -> bool:
         """Whether running work has stopped although nobody had asked for that."""
-        return self._means(_Means.UNPLANNED)
+        return self._means(_CauseEffects.UNPLANNED)
 
     @property
     def is_lost_lease(self) -> bool:
         """Whether the work has stopped because its node and a quorum did not hear each other."""
-        return self._means(_Means.LOST_LEASE)
+        return self._means(_CauseEffects.LOST_LEASE)
 
     @property
     def calls_for_retry(self) -> bool:
         """Whether this proves that a job has not done its work. A person's recall proves nothing."""
-        return self._means(_Means.RETRY)
+        return self._means(_CauseEffects.RETRY)
 
     @property
     def is_withdrawn(self) -> bool:
         """Whether the role was withdrawn from a run that may have been alive and well."""
-        return self._means(_Means.WITHDRAWN)
+        return self._means(_CauseEffects.WITHDRAWN)
 
     @property
     def may_be_outage(self) -> bool:
         """Whether the node may have been cut off or down. After a power cut, its runs count as killed."""
-        return self._means(_Means.OUTAGE)
+        return self._means(_CauseEffects.OUTAGE)
 
     @property
     def is_by_others(self) -> bool:
         """Whether another node has ended the term, because the holder was silent."""
-        return self._means(_Means.BY_OTHERS)
+        return self._means(_CauseEffects.BY_OTHERS)
 
-    def _means(self, flag: _Means) -> bool:
+    def _means(self, flag: _CauseEffects) -> bool:
         return self.code != 0 and flag in _MEANINGS[self.cause]
 
 

@@ -61,7 +61,7 @@ def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     }
 
 
-class HeirQueue(NamedTuple):
+class CandidateQueue(NamedTuple):
     """The nodes that may inherit a seat, in serving order. `last_ticket` grows when its queue changes."""
 
     seat: str
@@ -69,7 +69,7 @@ class HeirQueue(NamedTuple):
     last_ticket: int
 
 
-def even_heirs(successions: Collection[HeirQueue], own_services: Mapping[str, int]) -> dict[str, str]:
+def even_heirs(successions: Collection[CandidateQueue], own_services: Mapping[str, int]) -> dict[str, str]:
     """Return the heir that each seat of one holder should have. `own_services` counts what each node runs.
 
     All heirs compute the same result, so no more of them step back than must. The queues that have changed
@@ -91,7 +91,7 @@ def even_heirs(successions: Collection[HeirQueue], own_services: Mapping[str, in
     return heirs
 
 
-class Heir:
+class StandbyBalancer:
     """Tells a standby of `role` whether to step back. It counts only while it is the first standby."""
 
     def __init__(self, role: str) -> None:
@@ -179,7 +179,7 @@ def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
 
 def _successions(
     session: Session, holder: str | None, seats: list[str], uses: Mapping[str, RoleUse], deadline: Deadline
-) -> list[HeirQueue]:
+) -> list[CandidateQueue]:
     """Return who would take these seats of `holder` over, as far as anybody would."""
     queues = {}
     for seat in seats:
@@ -193,7 +193,7 @@ def _successions(
         if seat not in uses or uses[seat].seats > 1:
             places = places[:1]  # the queue serves several holders, so it keeps its order
         if places:
-            successions.append(HeirQueue(seat, _first_equals(places), queue.last_ticket))
+            successions.append(CandidateQueue(seat, _first_equals(places), queue.last_ticket))
     return successions
 
 

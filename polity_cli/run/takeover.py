@@ -145,7 +145,7 @@ def seems_alive(session: Session, node: str | None) -> bool:
     return any(member.name == node and member.status == MemberStatus.ALIVE for member in session.last_members)
 
 
-class Lapses:
+class DeadRunDetector:
     """Tells a drain or a pause which runs are dead, also those that died before their first lease."""
 
     def __init__(self) -> None:

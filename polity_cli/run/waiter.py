@@ -45,7 +45,7 @@ from polity_cli.run.relapse import pause_before
 from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, POLL_S, Seats, SeatState
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
-from polity_cli.run.spread import Heir
+from polity_cli.run.spread import StandbyBalancer
 from polity_cli.run.use import is_service, record_if_locked_out
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
@@ -89,7 +89,7 @@ class Waiter:
         self._seat = 0
         """The seat of the attempt that is under way, or 0."""
         self._place: OwnPlace | None = None
-        self._heir: Heir | None = None
+        self._heir: StandbyBalancer | None = None
         """Only for a service with one seat, while it has a place. All other runs keep their order."""
         self._follower: Follower | None = None
         self._slot_lock: SlotLock | None = None
@@ -479,7 +479,9 @@ class Waiter:
         self._close_follower()  # the agent knows the old place
         self._fit_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
-        self._heir = Heir(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
+        self._heir = (
+            StandbyBalancer(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
+        )
         logger.debug(
             "%s: joins the queue with priority %d; lower numbers come first", self._job.role, priority
         )

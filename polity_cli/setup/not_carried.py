@@ -18,7 +18,7 @@ from polity_cli.setup.export import AddLine
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _OF_THE_NODE = (*LOCATION, "interface")
 _OF_PACKAGES = ("/lib/", "/usr/lib/")
@@ -45,8 +45,8 @@ def not_carried(lines: Sequence[AddLine]) -> list[str]:
 
 
 def _without_line() -> Iterator[str]:
-    for tie in Tie.all():
-        if not Line.of(tie.command()).program:
+    for tie in ManagedService.all():
+        if not SupervisorCommand.of(tie.command()).program:
             yield f"{tie.supervisor_file}: `polity service add` did not write it, or it cannot be read"
     for units in JobUnits.all():
         if units.definition() is None:
@@ -62,8 +62,8 @@ def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
 def _files_of_units() -> Iterator[str]:
     roles: dict[str, str] = {}
     members: set[str] = set()
-    for tie in Tie.all():
-        if Line.of(tie.command()).program:
+    for tie in ManagedService.all():
+        if SupervisorCommand.of(tie.command()).program:
             definition = tie.definition()
             members.update(definition.units)
             roles |= dict.fromkeys([*definition.units, tie.supervisor], definition.role)
@@ -100,7 +100,7 @@ def _environment_files(state: State) -> Iterator[str]:
 
 
 def _idle_supervisors() -> Iterator[str]:
-    ties = [tie for tie in Tie.all() if Line.of(tie.command()).program]
+    ties = [tie for tie in ManagedService.all() if SupervisorCommand.of(tie.command()).program]
     states = systemd.show([tie.supervisor for tie in ties], ["ActiveState", "UnitFileState"])
     for tie, state in zip(ties, states, strict=True):
         if systemd.is_down(state) or state["UnitFileState"] != UnitFileState.ENABLED:

@@ -47,7 +47,7 @@ _JOURNAL_S = 0.5
 """The time for Serf's last words to reach the journal."""
 
 
-class Standing(NamedTuple):
+class BootstrapProgress(NamedTuple):
     """`found` is None until `expected` voters are there. `voters` are the nodes with the voters' tag."""
 
     found: VoterList | None
@@ -118,10 +118,10 @@ class NodeReadiness:
 
         self._retry("this node's voter", check, Unfit, deadline=self._deadline)
 
-    def await_polity(self) -> Standing:
+    def await_polity(self) -> BootstrapProgress:
         """Found the polity if its voters are there, or enrol this node's voter in the founded polity."""
 
-        def attempt() -> Standing:
+        def attempt() -> BootstrapProgress:
             with open_session(self._settings) as session:
                 session.suppress_hook_checks()
                 return self._take_part(session, self._deadline.within(_ATTEMPT_S))
@@ -129,7 +129,7 @@ class NodeReadiness:
         errors = (NoQuorum, OutcomeUnknown, FoundingRefused)
         return self._retry("the other voters", attempt, *errors, deadline=self._deadline)
 
-    def _take_part(self, session: Session, deadline: Deadline) -> Standing:
+    def _take_part(self, session: Session, deadline: Deadline) -> BootstrapProgress:
         members = session.members()
         tagged = sorted(node.name for node in founding.future_voters(members))
         expected = founding.expected_voters(members)
@@ -141,7 +141,7 @@ class NodeReadiness:
             elif expected and len(tagged) >= expected:
                 founding.found(session, deadline=deadline)
             else:
-                return Standing(None, tagged, expected)
+                return BootstrapProgress(None, tagged, expected)
         found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
         is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
         if self._node.votes and not is_enrolled and found.population < MOST_VOTERS:
@@ -155,7 +155,7 @@ class NodeReadiness:
             raise NoQuorum(
                 "too few voters answer for a quorum", hint="`polity voters` names the silent voters"
             )
-        return Standing(found, tagged, expected)
+        return BootstrapProgress(found, tagged, expected)
 
     def warnings(self, serf: SerfClient) -> list[str]:
         """Return what keeps the agents from reaching each other directly. The node works without that."""

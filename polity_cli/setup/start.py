@@ -10,7 +10,7 @@ from polity_cli.setup.admission import name_taken
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
-from polity_cli.setup.readiness import NodeReadiness, Standing
+from polity_cli.setup.readiness import BootstrapProgress, NodeReadiness
 from polity_cli.setup.scout import scout_name
 from polity_cli.setup.services import Steps
 from polity_cli.system.systemd import systemctl
@@ -27,7 +27,7 @@ def start_node(
     steps: Steps,
     seed: GossipAddress | None,
     ready: NodeReadiness,
-) -> tuple[Standing, list[str]]:
+) -> tuple[BootstrapProgress, list[str]]:
     """Return the node's standing in the polity, and warnings. Raises PolityError."""
     for words in steps.serf:
         systemctl(*words)

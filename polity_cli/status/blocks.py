@@ -21,7 +21,7 @@ class BlockedPeriod(NamedTuple):
     """None if the block lasts."""
 
 
-class _Stay(NamedTuple):
+class _LockPeriod(NamedTuple):
     """The terms in a row in which one node had the work lock. A pin and its end begin new terms."""
 
     node: str
@@ -46,7 +46,7 @@ def blocks_in(
             yield BlockedPeriod(stay.node, later[0].at, until)
 
 
-def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_Stay]:
+def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_LockPeriod]:
     """Yield the stays of the work lock, oldest first."""
     stay = None
     for entry in reversed(lock_log):
@@ -55,7 +55,7 @@ def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_Stay]:
             stay = None
         if entry.holder is not None:
             since = entry.at if stay is None else stay.since
-            stay = _Stay(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
+            stay = _LockPeriod(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
     if stay is not None:
         yield stay
 
@@ -72,7 +72,7 @@ def _terms_after(node: str, role_log: Sequence[HistoryEntry], up_to: int) -> lis
     return []
 
 
-def _has_held_back(stay: _Stay, later: Sequence[HistoryEntry]) -> bool:
+def _has_held_back(stay: _LockPeriod, later: Sequence[HistoryEntry]) -> bool:
     """Return whether the lock was in force. That of a dead node also stays while no other node wants it."""
     if stay.was_unblocked or not stay.can_lapse:
         return True

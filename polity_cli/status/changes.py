@@ -23,7 +23,7 @@ from polity_cli.consensus.slot import is_after, order_of
 from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
-from polity_cli.run.slots.runs import Fate, SlotRun, judged_by_lease, read_log, slot_runs
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun, judged_by_lease, read_log, slot_runs
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.system.clock import DAY_S, Deadline, utc
 from polity_cli.transport.port import ANSWER_S
@@ -215,7 +215,7 @@ class RecentChanges:
         if len(log) < _TENURES:
             return
         with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
-            if tenure.slot and self._slots[role][0].fate is Fate.UNKNOWN:
+            if tenure.slot and self._slots[role][0].fate is SlotOutcome.UNKNOWN:
                 self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
             elif session.has_agent and _only_fails(self.runs(role)):
                 log = read_log(session, role, tenure, 1, deadline=self._answer_by(), counts=_is_success)
@@ -306,7 +306,7 @@ def _may_lack_runs(log: Sequence[HistoryEntry], known_term: int) -> bool:
 
 def _is_end_in_doubt(runs: Sequence[SlotRun]) -> bool:
     """Whether it is unclear how the last attempt has ended. The verdict does not rest on one that runs."""
-    return next((run.is_in_doubt for run in runs if run.fate is not Fate.RUNNING), False)
+    return next((run.is_in_doubt for run in runs if run.fate is not SlotOutcome.RUNNING), False)
 
 
 def _is_success(run: SlotRun) -> bool:

@@ -10,7 +10,7 @@ from polity_cli.consensus.slot import is_after
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.cron import time_of
-from polity_cli.run.slots.runs import MAY_TAKE_S, Fate, SlotRun, pause_of, slot_time
+from polity_cli.run.slots.runs import MAY_TAKE_S, SlotOutcome, SlotRun, pause_of, slot_time
 from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.schedules import ReportedSchedule, judge_schedules, judge_zones, schedules_of
@@ -77,17 +77,17 @@ def _row(
 
 def _state_of(facts: RoleFacts, run: SlotRun) -> JobState:
     """Return the state that a run gives its job."""
-    if run.fate is Fate.ENDED:
+    if run.fate is SlotOutcome.ENDED:
         return JobState.FAILED if run.exit_code else JobState.DONE
     # Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other.
-    if run.fate is Fate.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
+    if run.fate is SlotOutcome.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
         return JobState.UNKNOWN
     return JobState(run.fate.value)
 
 
 def _ended_runs(facts: RoleFacts) -> list[SlotRun]:
     """Return the runs that are over, newest first."""
-    return [run for run in facts.seats[0].runs if run.fate is not Fate.RUNNING]
+    return [run for run in facts.seats[0].runs if run.fate is not SlotOutcome.RUNNING]
 
 
 def _failures_in_a_row(facts: RoleFacts) -> list[SlotRun]:
@@ -114,7 +114,7 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
     text = f"{facts.role}, in the slot {run.slot}{where}, {run.how_it_ended}"
     if len(failures) > 1:
         text += f"; {len(failures)} attempts in a row have failed"
-    kind = ProblemKind.FAILED if run.fate is Fate.ENDED else ProblemKind.CUT_OFF
+    kind = ProblemKind.FAILED if run.fate is SlotOutcome.ENDED else ProblemKind.CUT_OFF
     yield Problem(Level.ERROR, kind, facts.role, text, _failure_hint(facts, run))
 
 
@@ -183,7 +183,7 @@ def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
 
 def _overrun(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
     runs = facts.seats[0].runs
-    if schedule.times is None or not runs or runs[0].fate is not Fate.RUNNING:
+    if schedule.times is None or not runs or runs[0].fate is not SlotOutcome.RUNNING:
         return None
     run = runs[0]
     latest = schedule.times.latest

@@ -19,7 +19,7 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.operation import Order, Outcome, Pace, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import Order, Outcome, Proposer, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
 from polity_cli.errors import BadConfiguration
@@ -49,7 +49,7 @@ class FakeVoters:
             if not self.has_quorum:
                 return outcome._replace(silent=tuple(node.name for node in self.members[1:]))
             tenure = self.tenures.get(role, VACANT)
-            verdict = verdicts.verdict(Proposer(order, self.electorate, Pace(), frozenset()), tenure)
+            verdict = verdicts.verdict(Proposer(order, self.electorate, RetryTiming(), frozenset()), tenure)
             if verdict is None:
                 verdict = verdicts.DONE[order.purpose]
                 tenure = self.tenures[role] = verdicts.applied(order, tenure)

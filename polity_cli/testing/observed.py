@@ -13,7 +13,7 @@ from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, VACANT
 from polity_cli.consensus.uses import next_slot
@@ -103,7 +103,7 @@ class _FakeBroadcaster:
         self.electorate = blocks.voters.electorate
         self.rollbacks = SimpleNamespace(found={})
         self.clock = time
-        self.pace = Pace
+        self.pace = RetryTiming
         self.start = self.check_polities = _ignore
         self._blocks = blocks
 

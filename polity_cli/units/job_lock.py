@@ -11,14 +11,14 @@ from contextlib import ExitStack, contextmanager, suppress
 from math import inf
 from time import monotonic
 
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 _TIME_BYTES = 24
 """Each time is padded to this length, so that one write replaces the whole of another."""
 
 
 @contextmanager
-def held(tie: Tie) -> Iterator[None]:
+def held(tie: ManagedService) -> Iterator[None]:
     """Count as a running job during this block."""
     with ExitStack() as stack:
         with suppress(OSError):  # the supervisor has just ended, and its services with it
@@ -28,7 +28,7 @@ def held(tie: Tie) -> Iterator[None]:
         yield
 
 
-def held_until_s(tie: Tie) -> float:
+def held_until_s(tie: ManagedService) -> float:
     """Return inf while a job runs, or else when the last one has ended, by `time.monotonic`; 0 if unknown."""
     try:
         with open(_path(tie), "rb") as file:
@@ -46,5 +46,5 @@ def _leave(fd: int) -> None:
     os.close(fd)
 
 
-def _path(tie: Tie) -> str:
+def _path(tie: ManagedService) -> str:
     return f"{tie.runtime_folder}/jobs"

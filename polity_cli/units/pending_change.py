@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.system import unit_files
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 
 class PendingChange(NamedTuple):
@@ -33,12 +33,12 @@ class PendingChange(NamedTuple):
     """Why the rollback has not been completed."""
 
     @property
-    def line(self) -> Line:
-        return Line.of(self.command)
+    def line(self) -> SupervisorCommand:
+        return SupervisorCommand.of(self.command)
 
     @property
-    def previous_line(self) -> Line:
-        return Line.of(self.previous_command)
+    def previous_line(self) -> SupervisorCommand:
+        return SupervisorCommand.of(self.previous_command)
 
     @property
     def added_units(self) -> list[str]:
@@ -54,12 +54,12 @@ class PendingChange(NamedTuple):
         is_same_check = self.line.value("health-cmd") == self.previous_line.value("health-cmd")
         return is_same_check or not self.added_units
 
-    def leads_to(self, line: Line) -> bool:
+    def leads_to(self, line: SupervisorCommand) -> bool:
         """Return whether `line` is the new definition. A process may know its program by another path."""
         return (line.options, line.units) == (self.line.options, self.line.units)
 
 
-def read(tie: Tie) -> PendingChange | None:
+def read(tie: ManagedService) -> PendingChange | None:
     """Return the record of a service, if it has one. Keys from later versions are ignored."""
     try:
         fields = json.loads(unit_files.read(_path(tie)))
@@ -68,21 +68,21 @@ def read(tie: Tie) -> PendingChange | None:
         return None
 
 
-def as_file(tie: Tie, change: PendingChange) -> dict[str, str]:
+def as_file(tie: ManagedService, change: PendingChange) -> dict[str, str]:
     """Return the path and text of the record, as in `FileChanges.written`."""
     return {_path(tie): json.dumps(change._asdict())}
 
 
-def write(tie: Tie, change: PendingChange) -> None:
+def write(tie: ManagedService, change: PendingChange) -> None:
     """Store the record. Raises Unfit."""
     unit_files.apply(unit_files.FileChanges(as_file(tie, change), []))
 
 
-def delete(tie: Tie) -> None:
+def delete(tie: ManagedService) -> None:
     with suppress(FileNotFoundError):
         os.unlink(_path(tie))
 
 
-def _path(tie: Tie) -> str:
+def _path(tie: ManagedService) -> str:
     """Return a path outside the supervisor's directory, which does not exist yet before an adoption."""
     return f"{tie.runtime_folder},change"

@@ -70,7 +70,7 @@ def unit_named(name: str) -> str:
     return unit
 
 
-class Line(NamedTuple):
+class SupervisorCommand(NamedTuple):
     """A supervisor's command: PROGRAM service supervise OPTIONS -- UNITS. Each option is --NAME=VALUE."""
 
     program: list[str]
@@ -78,17 +78,19 @@ class Line(NamedTuple):
     units: list[str]
 
     @staticmethod
-    def of(command: Sequence[str]) -> "Line":
+    def of(command: Sequence[str]) -> "SupervisorCommand":
         """Split a command. All parts are empty if it is not that of a supervisor."""
         words = list(command)
         if "supervise" not in words or "--" not in words:
-            return Line([], [], [])
+            return SupervisorCommand([], [], [])
         verb = words.index("supervise")
         dashes = words.index("--")
-        return Line(words[: verb - 1], words[verb + 1 : dashes], words[dashes + 1 :])
+        return SupervisorCommand(words[: verb - 1], words[verb + 1 : dashes], words[dashes + 1 :])
 
     @staticmethod
-    def for_add(program: list[str], job: Job, definition: Definition, location: Mapping[str, str]) -> "Line":
+    def for_add(
+        program: list[str], job: Job, definition: Definition, location: Mapping[str, str]
+    ) -> "SupervisorCommand":
         """Return the line that `polity service add` stores. The same input must always give the same line."""
         values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
         if job.health is not None:
@@ -102,7 +104,7 @@ class Line(NamedTuple):
         options = [f"--{name.replace('_', '-')}={value}" for name, value in given.items()]
         options += [f"--ip={address}" for address in definition.addresses]
         options += [f"--interface={card}" for card in definition.interfaces]
-        return Line(program, options, list(definition.units))
+        return SupervisorCommand(program, options, list(definition.units))
 
     @property
     def command(self) -> list[str]:
@@ -145,7 +147,7 @@ class Line(NamedTuple):
         )
 
 
-class Tie(NamedTuple):
+class ManagedService(NamedTuple):
     """The names and paths of a tie. `unit` is what follows the @ in the name of its supervisor.
 
     That name never changes, so it need not be a member's. A tie is known by its role and its present members.
@@ -154,35 +156,35 @@ class Tie(NamedTuple):
     unit: str
 
     @staticmethod
-    def of(name: str) -> "Tie":
+    def of(name: str) -> "ManagedService":
         """Return the tie that is named after this unit. Raises BadInput."""
-        return Tie(f"{unit_named(name).removesuffix('.service')}.service")
+        return ManagedService(f"{unit_named(name).removesuffix('.service')}.service")
 
     @staticmethod
-    def named_after(definition: Definition) -> "Tie":
+    def named_after(definition: Definition) -> "ManagedService":
         """Return the tie with the name of the last service, or else the last mount or the first address."""
         units = definition.services or definition.mounts
-        return Tie.of(units[-1] if units else definition.addresses[0].partition("/")[0])
+        return ManagedService.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
-    def new_for(definition: Definition) -> "Tie":
+    def new_for(definition: Definition) -> "ManagedService":
         """Like `named_after`, but with a number if another tie has that name from a former member."""
-        taken = Tie.all()
-        tie = plain = Tie.named_after(definition)
+        taken = ManagedService.all()
+        tie = plain = ManagedService.named_after(definition)
         number = 1
         while tie in taken:
             number += 1
             ending = f"-{number}.service"
-            tie = Tie(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
+            tie = ManagedService(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
         return tie
 
     @staticmethod
-    def all() -> list["Tie"]:
+    def all() -> list["ManagedService"]:
         """Return the ties of this machine."""
         return _ties_with_file(_SUPERVISOR)
 
     @staticmethod
-    def half_removed() -> list["Tie"]:
+    def half_removed() -> list["ManagedService"]:
         """Return the ties that have a tombstone."""
         return _ties_with_file(_TOMBSTONE)
 
@@ -247,11 +249,11 @@ class Tie(NamedTuple):
         return words_of(found[1]) if found else []
 
     def options(self) -> list[str]:
-        return Line.of(self.command()).options
+        return SupervisorCommand.of(self.command()).options
 
     def definition(self) -> Definition:
         """Read what is tied. Without the supervisor's file, that is a guess from the tie's name."""
-        line = Line.of(self.command())
+        line = SupervisorCommand.of(self.command())
         if not line.program:
             return Definition(self.stem, (self.unit,))
         return line.definition(default_role=self.stem)
@@ -261,20 +263,20 @@ class Tie(NamedTuple):
         return f"ConditionPathExists={self.permit}\n"
 
 
-def tie_of_role(role: str) -> Tie | None:
+def tie_of_role(role: str) -> ManagedService | None:
     """Find the tie that has this role on this machine."""
-    for tie in Tie.all():
+    for tie in ManagedService.all():
         if tie.definition().role == role:
             return tie
     return None
 
 
-def ties_with(*members: str) -> list[Tie]:
+def ties_with(*members: str) -> list[ManagedService]:
     """Find the ties of this machine that have any of these units or addresses."""
-    return [tie for tie in Tie.all() if tie.definition().has_any_of(*members)]
+    return [tie for tie in ManagedService.all() if tie.definition().has_any_of(*members)]
 
 
-def _ties_with_file(prefix: str) -> list[Tie]:
+def _ties_with_file(prefix: str) -> list[ManagedService]:
     names = sorted(os.listdir(FOLDER)) if os.path.isdir(FOLDER) else []
     own = (name for name in names if name.startswith(prefix) and name.endswith(".service"))
-    return [Tie(name.removeprefix(prefix)) for name in own]
+    return [ManagedService(name.removeprefix(prefix)) for name in own]

@@ -46,7 +46,7 @@ def configured_device() -> str:
     return read_config(config_path(None, os.environ)).values.get("watchdog_device", "")
 
 
-class Chooser:
+class WatchdogSelector:
     """Opens the device that the setting names, or else the best one. `opened` is the latest."""
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
     """Answer each supervisor that connects, after a step that has seen its claim."""
     with suppress(OSError):  # a busy machine must not be reset because this process waits for a processor
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
-    chooser = Chooser()
+    chooser = WatchdogSelector()
     owner = Owner(open_device or chooser.open)
     caller = None
     with suppress(FileNotFoundError):

@@ -98,7 +98,7 @@ class BeatVoter:
         )
         if not all(verdicts):
             _log_refusals(beat, verdicts, view, is_in_epoch=is_in_epoch)
-        return m.Beaten(beat.attempt, *me[:3], verdicts, me.serial)
+        return m.BeatReply(beat.attempt, *me[:3], verdicts, me.serial)
 
     def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
         """Restart the leases that are in memory. That does no harm if they are then not kept."""

@@ -252,7 +252,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     42: (m.BallotList, (*_REPLY_HEAD, each(_role_ballots), _flag, _ballot, _seconds, _serial)),
     43: (m.Queue, (*_REPLY_HEAD, _queue, _serial)),
     44: (m.LeaseList, (*_REPLY_HEAD, _running_leases, _serial)),
-    45: (m.Beaten, (*_REPLY_HEAD, _verdicts, _serial)),
+    45: (m.BeatReply, (*_REPLY_HEAD, _verdicts, _serial)),
     48: (m.Excerpt, (*_REPLY_HEAD, _queue, _term, _serial)),
 }
 _KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}

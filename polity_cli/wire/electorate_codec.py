@@ -3,7 +3,7 @@
 import hashlib
 
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, is_joint_epoch
 from polity_cli.errors import BadInput
@@ -45,7 +45,7 @@ def decode_record(data: bytes) -> Electorate:
     return record
 
 
-def _roll(value: object) -> Roll:
+def _roll(value: object) -> VoterSet:
     voters, millionths, min_votes = array(value, 3)
     enrolled = []
     for entry in array(voters):
@@ -62,7 +62,7 @@ def _roll(value: object) -> Roll:
         classic_quorum(len(enrolled), rule)
     except BadInput as error:
         raise Garbled(f"an electorate with an unsafe rule: {error}") from None
-    return Roll(tuple(enrolled), rule)
+    return VoterSet(tuple(enrolled), rule)
 
 
 def digest(record: bytes) -> bytes:

@@ -19,7 +19,7 @@ class Effect(StrEnum):
     """One of those may be so, now or after a boot."""
 
 
-class Flaw(NamedTuple):
+class ServiceProblem(NamedTuple):
     """Something that is wrong with a tie on one node. A later version may send another `effect`."""
 
     effect: str
@@ -41,7 +41,7 @@ class Disk(NamedTuple):
 
 
 class Findings(NamedTuple):
-    flaws: tuple[Flaw, ...] = ()
+    flaws: tuple[ServiceProblem, ...] = ()
     disks: tuple[Disk, ...] = ()
 
     def added_to(self, work: WorkReport) -> WorkReport:
@@ -65,10 +65,10 @@ def ties_by_role(
     return dict(sorted(ties.items()))
 
 
-def flaws_in(work: WorkReport) -> Iterator[Flaw]:
+def flaws_in(work: WorkReport) -> Iterator[ServiceProblem]:
     for flaw, hint in zip(work.flaws, work.flaw_hints, strict=False):
         effect, _, text = flaw.partition(" ")
-        yield Flaw(effect, text, hint)
+        yield ServiceProblem(effect, text, hint)
 
 
 def disks_in(work: WorkReport) -> list[Disk]:

@@ -6,13 +6,13 @@ import pytest
 
 from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.membership.voters import voter_table
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.membership.voters import VoterList, VoterStatus
 
 
 def roll_of(*names):
-    return Roll(tuple(Enrolled(name.encode(), name) for name in names), QuorumPercentage(0.5, 1))
+    return VoterSet(tuple(Enrolled(name.encode(), name) for name in names), QuorumPercentage(0.5, 1))
 
 
 def status(name, state="alive", answers=True, **flags):

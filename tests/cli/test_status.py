@@ -11,7 +11,7 @@ from polity_cli.cli.common.interruption import Interruption
 from polity_cli.cli.monitoring import status as command
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
-from polity_cli.run.slots.runs import Fate
+from polity_cli.run.slots.runs import SlotOutcome
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.judge import VoterHealth
 from polity_cli.status.status import StatusView
@@ -66,7 +66,12 @@ def test_the_screen_when_all_is_well(monkeypatch):
 @pytest.mark.parametrize("columns", [80, 100])
 @pytest.mark.parametrize(
     "roles",
-    [WELL, [service(*crashes(3)), *WELL[1:]], [*DOWN, job(slot=YESTERDAY)], [*DEAD, job(Fate.CUT_OFF)]],
+    [
+        WELL,
+        [service(*crashes(3)), *WELL[1:]],
+        [*DOWN, job(slot=YESTERDAY)],
+        [*DEAD, job(SlotOutcome.CUT_OFF)],
+    ],
     ids=["well", "a bad deploy", "all stopped", "a dead holder"],
 )
 def test_the_three_recipes_fit_one_screen(roles, columns, monkeypatch):
@@ -84,7 +89,7 @@ def test_hostile_names_stay_text():
         service(held(name), ended(1, 99, name), role=f"{name}1"),
         service(held(name), role=f"{name}2", use=None, idle=IdleCause.LEASE_OVER),
         service(held(name), ended(0, 1), role=f"{name}3", use=None),
-        job(Fate.CUT_OFF, role=f"{name}4", reason=name),
+        job(SlotOutcome.CUT_OFF, role=f"{name}4", reason=name),
     ]
     view = view_of(roles)
     view.data["nodes"].append({"node": name, "status": "alive", "has_report": True, "version": name})

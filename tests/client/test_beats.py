@@ -54,7 +54,7 @@ class HolderState:
         self.sender.listen(self.beat, 0)
 
     def answer(self, node, verdicts=b"\1\1", **changes):
-        reply = m.Beaten(self.beat.message.attempt, VOTERS[node], RECORD.polity, 1, verdicts, 5)
+        reply = m.BeatReply(self.beat.message.attempt, VOTERS[node], RECORD.polity, 1, verdicts, 5)
         self.hear(node, codec.encode(reply._replace(**changes)))
 
 

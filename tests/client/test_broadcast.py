@@ -30,8 +30,8 @@ from tests.simulator.faults import Slow
 # The longest wait between two looks at the clock.
 SLACK_S = 0.25
 
-Told = list[Sent | Replied | Waiting]
-Remembered = dict[tuple[str, bytes], int]
+DeliveryStage = list[Sent | Replied | Waiting]
+LatestTenure = dict[tuple[str, bytes], int]
 
 
 # What a watcher sees, and how often voters are asked.
@@ -40,7 +40,7 @@ Remembered = dict[tuple[str, bytes], int]
 def test_a_watcher_sees_messages_answers_and_missing_voters() -> None:
     cluster, record = founded(5)
     cluster.down.update({"n3", "n4", "n5"})
-    told: Told = []
+    told: DeliveryStage = []
     who(cluster, record, by=operations(cluster, told=told), timeout_s=2.0)
     sent = [event for event in told if isinstance(event, Sent)]
     assert [event.again for event in sent[:2]] == [False, True]
@@ -154,7 +154,7 @@ def test_nobody_waits_for_voters_that_are_not_enrolled() -> None:
 # Ledgers that were rolled back.
 
 
-def remembered_by(runner: Broadcaster, before: Remembered | None = None) -> Remembered:
+def remembered_by(runner: Broadcaster, before: LatestTenure | None = None) -> LatestTenure:
     return {**(before or {}), **runner.rollbacks.new_serials()}
 
 
@@ -180,7 +180,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     if planted:
         monkeypatch.setattr(RollbackDetector, "check", lambda *_: True)
         monkeypatch.setattr(RollbackDetector, "has", lambda *_: False)
-    told: Told = []
+    told: DeliveryStage = []
     second = operations(cluster, told=told, remembered=remembered_by(first))
     order = Order(Purpose.ELECT, ROLE, "n3", cluster.rng.id())
     outcome = run_operation(second, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
@@ -252,7 +252,7 @@ def test_a_rolled_back_voter_counts_in_no_list_of_roles_and_no_roll_call() -> No
 def test_no_sound_voter_is_refused_on_an_unreliable_network(seed: int) -> None:
     cluster, record = founded(3, seed=seed)
     cluster.faults = unreliable(0.1, 0.4, 0.5)
-    remembered: Remembered = {}
+    remembered: LatestTenure = {}
     for number in range(8):
         node = f"n{number % 3 + 1}"
         runner = operations(cluster, remembered=remembered)

@@ -18,7 +18,7 @@ from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, r
 from tests.simulator.cluster import Cluster, founded, node_names, unreliable
 from tests.simulator.electorates import POLITY, ROLE, voter_id
 
-Told = list[Sent | Replied | Waiting]
+DeliveryStage = list[Sent | Replied | Waiting]
 
 
 # Outcomes of operations.
@@ -26,7 +26,7 @@ Told = list[Sent | Replied | Waiting]
 
 def test_a_won_election_is_announced() -> None:
     cluster, record = founded(5)
-    told: Told = []
+    told: DeliveryStage = []
     won = elect(cluster, record, by=operations(cluster, told=told), hint=True)
     assert (won.verdict, holds(won), won.required, won.population) == (Verdict.WON, ("n1", 1), 4, 5)
     assert won.round_trips == 1
@@ -328,7 +328,7 @@ def test_a_copied_ledger_on_another_node_does_not_count() -> None:
     cluster.kill("n3", "n4", "n5")
     for copy in ("copy-1", "copy-2"):
         cluster.add(copy, deepcopy(cluster.ledger("n3")))
-    told: Told = []
+    told: DeliveryStage = []
     assert who(cluster, record, by=operations(cluster, told=told)).verdict is Verdict.NO_QUORUM
     assert elect(cluster, record, by=operations(cluster, told=told)).verdict is Verdict.NO_QUORUM
     got = {(event.node, event.counts) for event in told if isinstance(event, Replied)}
@@ -359,7 +359,7 @@ def test_the_state_for_another_attempt_does_not_count() -> None:
         return [(node, codec.encode(reply))]
 
     cluster.tamper = mix_up
-    told: Told = []
+    told: DeliveryStage = []
     outcome = who(cluster, record, by=operations(cluster, told=told), timeout_s=3.0)
     assert (outcome.verdict, outcome.silent) == (Verdict.NO_QUORUM, ("n3", "n4", "n5"))
     assert not any(event.counts for event in told if isinstance(event, Replied) and event.node == "n3")

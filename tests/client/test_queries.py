@@ -11,7 +11,7 @@ from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
 from polity_cli.errors import NoQuorum
@@ -305,7 +305,7 @@ def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgott
     cluster.kill("n1")
     run(Purpose.RECALL, *forgotten)
     run(Purpose.FORGET, *forgotten)
-    fewer = Wish(strike=frozenset({"n5"})).applied_to(record.current)
+    fewer = VoterChange(strike=frozenset({"n5"})).applied_to(record.current)
     record = alter_raising(cluster, record, fewer, node="n2").electorate
     cluster.heal()
     cluster.enter(record, "n1")

@@ -11,14 +11,22 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register, State
-from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Purpose, Verdict
+from polity_cli.consensus.operation import (
+    OperationPhase,
+    Order,
+    Outcome,
+    Proposer,
+    Purpose,
+    RetryTiming,
+    Verdict,
+)
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import VACANT, Tenure
 
 POLITY = b"a polity"
 ROLE = "leader"
 MINE = b"claim-me"
-PACE = Pace()
+PACE = RetryTiming()
 FRESH = Register()
 
 B1, B2, B3, B4 = (Ballot(number, b"proposer") for number in range(1, 5))
@@ -76,7 +84,7 @@ class Candidate:
         local: Register | None = None,
         alive: Collection[int] | None = None,
         electorate: Electorate | None = None,
-        pace: Pace = PACE,
+        pace: RetryTiming = PACE,
         holder: str | None = None,
         term: int | None = None,
         at_least: int = 0,

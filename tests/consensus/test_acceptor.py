@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import Reaction, VoterIdentity, is_no, may_enter, receive
 from polity_cli.consensus.ballot import MAX_JUMP, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
@@ -311,7 +311,7 @@ def test_a_member_of_a_polity_takes_no_part_in_another_founding() -> None:
 
 def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electorate:
     enrolled = tuple(Enrolled(voter.encode(), voter) for voter in voters)
-    return Electorate(polity, epoch, (Roll(enrolled, SimpleMajority),))
+    return Electorate(polity, epoch, (VoterSet(enrolled, SimpleMajority),))
 
 
 def test_a_voter_enters_a_founded_record_unless_it_accepted_one_that_does_not_list_it() -> None:

@@ -18,7 +18,7 @@ from polity_cli.consensus.bootstrap import BootstrapPhase as Phase
 from polity_cli.consensus.bootstrap import BootstrapVerdict as Verdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.errors import BadInput, FoundingRefused
@@ -336,7 +336,7 @@ def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
     late_s = f.wake_at_s - 0.01
     late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, RNG, electorate_codec).state
     assert late.wake_at_s == late_s + f.wait_s > f.wake_at_s
-    slow = f._replace(pace=Pace().for_answers_after(2.0))
+    slow = f._replace(pace=RetryTiming().for_answers_after(2.0))
     assert slow.wait_s > 2 * f.wait_s
 
 

@@ -124,7 +124,7 @@ def test_messages_fit_however_long_the_names_are(length):
     ballot = Ballot(2**62, b"attempt1")
     roles = tuple(f"{number:02}".rjust(length, "r") for number in range(20))
     c = Reconfiguration(founded(3, 3)[1], None, b"", "n1", frozenset(), message_bytes=codec.QUERY_BYTES)
-    carry = carry_over.Carry(roles, 0, b"attempt1", ballot)
+    carry = carry_over.RoleCopyBatch(roles, 0, b"attempt1", ballot)
     prepares = carry_over.messages(c, carry)
     accepts = carry_over.messages(c, carry._replace(tenures=(tenure,) * 20))
     for messages in (prepares, accepts):

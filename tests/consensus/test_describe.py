@@ -67,7 +67,7 @@ LINES: list[tuple[m.Message | m.Reply, str]] = [
     (m.Renew(A, P, 1, "backup", "n3", 7, 41), "renew(backup, n3 in term 7, for 41 s)"),
     (m.ListLeases(A, P, 2), "list-leases"),
     (m.Beat(A, P, 1, (m.RunningLease("web", "n1", 3, 2000),)), "beat(web in term 3)"),
-    (m.Beaten(A, V, P, 1, b"\1\0"), "keeps 1 of 2 leases"),
+    (m.BeatReply(A, V, P, 1, b"\1\0"), "keeps 1 of 2 leases"),
     (m.LeaseList(A, V, P, 2, ()), "shows 0 leases"),
     (m.RenewMany(A, P, 2, (m.RunningLease("web", "n3", 7, 2500),)), "renew('web' for 2500 ms)"),
     (m.AskLease(A, P, 1, "backup"), "ask-lease(backup)"),

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
 from polity_cli.errors import BadInput
 
@@ -19,15 +19,15 @@ def ids(*numbers: int) -> frozenset[bytes]:
     return frozenset(b"voter%03d" % i for i in numbers)
 
 
-def roll(*numbers: int, rule: QuorumRule = MAJORITY) -> Roll:
-    return Roll(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers), rule)
+def roll(*numbers: int, rule: QuorumRule = MAJORITY) -> VoterSet:
+    return VoterSet(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers), rule)
 
 
 def stable(*numbers: int, rule: QuorumRule = MAJORITY) -> Electorate:
     return Electorate(b"a polity", 1, (roll(*numbers, rule=rule),))
 
 
-def joint(old: Roll, new: Roll) -> Electorate:
+def joint(old: VoterSet, new: VoterSet) -> Electorate:
     return Electorate(b"a polity", 2, (old, new))
 
 
@@ -102,7 +102,7 @@ def test_two_quorums_always_meet_and_two_fast_ones_meet_within_a_classic_one(
 
 
 @pytest.mark.parametrize("new", [roll(0, 1, 2), roll(0, 1, 2, 3, 4), roll(5, 6, 7), roll(2)])
-def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: Roll) -> None:
+def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: VoterSet) -> None:
     old = roll(0, 1, 2)
     both = joint(old, new)
     everyone = [e.voter for e in both.voters]

@@ -7,7 +7,7 @@ from itertools import combinations
 import pytest
 
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.enrolment import Wish, wish_of
+from polity_cli.consensus.enrolment import VoterChange, wish_of
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.errors import BadInput
 from tests.simulator.cluster import roll
@@ -15,13 +15,13 @@ from tests.simulator.electorates import MAJORITY, voter_id
 
 
 def test_a_node_that_seems_gone_but_answers_stays():
-    assert wish_of(roll(1, 2, 3), answering={"n3": voter_id(3)}, gone=frozenset({"n3"})) == Wish()
+    assert wish_of(roll(1, 2, 3), answering={"n3": voter_id(3)}, gone=frozenset({"n3"})) == VoterChange()
 
 
 def test_an_electorate_with_too_many_voters_replaces_a_lost_ledger_but_takes_no_new_node():
     answering = {"n1": voter_id(9), "n5": voter_id(5), "n6": voter_id(6)}
     wish = wish_of(roll(1, 2, 3, 4), answering=answering, gone=frozenset(), most=3)
-    assert wish == Wish((Enrolled(voter_id(9), "n1"),))
+    assert wish == VoterChange((Enrolled(voter_id(9), "n1"),))
 
 
 def test_a_wish_keeps_what_another_node_has_changed_meanwhile():
@@ -31,7 +31,9 @@ def test_a_wish_keeps_what_another_node_has_changed_meanwhile():
 
 
 def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
-    wanted = Wish(enrol=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(roll(1, 2, 3))
+    wanted = VoterChange(enrol=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(
+        roll(1, 2, 3)
+    )
     assert {(e.node, e.voter) for e in wanted.voters} == {
         ("n1", voter_id(1)),
         ("n2", voter_id(2)),
@@ -42,13 +44,13 @@ def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
 
 def test_a_wish_with_an_unsafe_rule_is_refused() -> None:
     with pytest.raises(BadInput, match="never give"):
-        Wish(strike=frozenset({"n3"})).applied_to(roll(1, 2, 3))
-    lenient = Wish(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
+        VoterChange(strike=frozenset({"n3"})).applied_to(roll(1, 2, 3))
+    lenient = VoterChange(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
     assert lenient.applied_to(roll(1, 2, 3)).q == 2
 
 
 def test_a_wish_can_be_applied_twice() -> None:
-    wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),), strike=frozenset({"n1"}))
+    wish = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),), strike=frozenset({"n1"}))
     once = wish.applied_to(roll(1, 2, 3))
     assert wish.applied_to(once) == once
 
@@ -90,7 +92,7 @@ def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
 )
 def test_an_automatic_change_keeps_as_many_voters_to_spare(voters, joined, absent, expected):
     enrol = tuple(Enrolled(voter_id(int(n)), f"n{n}") for n in joined)
-    wish = Wish(enrol, frozenset(f"n{n}" for n in absent), keeps_tolerance=True)
+    wish = VoterChange(enrol, frozenset(f"n{n}" for n in absent), keeps_tolerance=True)
     assert wish.applied_to(roll(*map(int, voters), rule=MAJORITY)) == roll(*map(int, expected), rule=MAJORITY)
 
 
@@ -100,7 +102,7 @@ def test_every_quorum_is_one_after_automatic_removals_too_in_whatever_order(size
     before = roll(*range(1, size + 1), rule=rule)
     after = before
     for absent in (["n1"], ["n3", "n2"], [e.node for e in before.voters]):  # as by nodes that race
-        wish = Wish(strike=frozenset(absent), keeps_tolerance=True)
+        wish = VoterChange(strike=frozenset(absent), keeps_tolerance=True)
         after = wish.applied_to(after)
         assert wish.applied_to(after) == after
         for quorum in combinations([e.voter for e in before.voters], before.q):

@@ -41,7 +41,7 @@ def pages_of(record):
 
 def test_only_the_next_page_of_the_wanted_record_is_taken():
     first, second = pages_of(NEWER)
-    learning = epochs.Learning(first.attempt, first.digest)
+    learning = epochs.RecordFetch(first.attempt, first.digest)
     for other in (
         second,
         first._replace(attempt=b"another!"),
@@ -62,7 +62,7 @@ def test_only_the_next_page_of_the_wanted_record_is_taken():
 def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epoch, enters):
     record, entered = Electorate(polity, epoch, (roll(1, 2, 3),)), []
     (page,) = pages_of(record)
-    op = standing().c._replace(learning=epochs.Learning(page.attempt, page.digest))
+    op = standing().c._replace(learning=epochs.RecordFetch(page.attempt, page.digest))
     epochs.on_reply(
         op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), electorate_codec
     )
@@ -70,7 +70,7 @@ def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epo
 
 
 def test_a_page_is_requested_only_a_few_times():
-    op = standing().c._replace(learning=epochs.Learning(b"fetching", b"d" * 16))
+    op = standing().c._replace(learning=epochs.RecordFetch(b"fetching", b"d" * 16))
     for _ in range(epochs.FETCHES):
         op, sent, again = epochs.fetch_again(op, 200.0)
         assert (sent, again, op.wake_at_s) == ((op.learning.message,), True, 200.0)

@@ -176,7 +176,7 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
 
 
 def test_the_horizons_of_two_old_rivals_are_merged_by_round_and_by_term():
-    inherited = horizon.Inherited(unheard=frozenset({b"a", b"b", b"c"}))
+    inherited = horizon.NextHorizon(unheard=frozenset({b"a", b"b", b"c"}))
     for voter, known in ((b"a", horizon.at(9, 6)), (b"b", horizon.at(4, 14))):
         state = m.State(b"attempt!", voter, b"polity", 4, *m.Register(confirmed_ballot=known))
         inherited = inherited.after_prepare(state)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Accept, Prepare, Read, Register, Stand
 from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
@@ -65,7 +65,9 @@ def test_an_operation_reads_first_if_too_few_voters_are_alive(purpose: Purpose) 
 
 
 def test_nobody_stands_in_a_joint_electorate() -> None:
-    both = Electorate(POLITY, 2, (Roll(voters(0, 1, 2), MAJORITY), Roll(voters(0, 1, 2, 3), MAJORITY)))
+    both = Electorate(
+        POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(0, 1, 2, 3), MAJORITY))
+    )
     assert Candidate(local=FRESH, electorate=both).is_in(OperationPhase.PREPARE)
     c = Candidate(electorate=both)
     assert c.is_in(OperationPhase.READ)
@@ -391,7 +393,7 @@ def test_an_accepting_voter_that_promises_more_is_not_counted_as_outbid() -> Non
 
 
 def test_a_joint_electorate_needs_both_quorums() -> None:
-    both = Electorate(POLITY, 2, (Roll(voters(0, 1, 2), MAJORITY), Roll(voters(2, 3, 4), MAJORITY)))
+    both = Electorate(POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(2, 3, 4), MAJORITY)))
     c = recalling(electorate=both)
     now = accepted(B1, OTHERS, c.ballot)
     for voter in (0, 1):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.machine import Progress
-from polity_cli.consensus.operation import Pace
-from polity_cli.consensus.reconfiguration_state import Carry
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
+from polity_cli.consensus.reconfiguration_state import RoleCopyBatch
 from polity_cli.consensus.tenure import Tenure
 from tests.consensus.changes import GROWING
 from tests.simulator.cluster import roll
@@ -28,7 +28,7 @@ def test_the_record_that_began_this_epoch_is_not_its_successor():
 
 
 def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_them():
-    carry = Carry(("a",), 0, agreed=((voter_id(0), {}), (voter_id(4), {})))
+    carry = RoleCopyBatch(("a",), 0, agreed=((voter_id(0), {}), (voter_id(4), {})))
     change = (
         GROWING._replace(electorate=JOINT, phase=Phase.CARRY)
         .with_roles(carries=(carry,))
@@ -39,5 +39,5 @@ def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_th
 
 def test_many_or_slow_voters_get_more_time_to_answer():
     many = GROWING._replace(electorate=GROWING.electorate._replace(rolls=(roll(*range(100)),)))
-    slow = GROWING._replace(pace=Pace().for_answers_after(2.0))
+    slow = GROWING._replace(pace=RetryTiming().for_answers_after(2.0))
     assert min(many.wait_s, slow.wait_s) > 2 * GROWING.wait_s

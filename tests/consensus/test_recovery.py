@@ -9,7 +9,7 @@ from itertools import combinations, combinations_with_replacement
 import pytest
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Enrolled, Roll
+from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.recovery import recover
@@ -22,8 +22,8 @@ CANDIDATES = [T2.filled_by(f"n{i}", f"claim-{i}".encode()) for i in range(3)]
 A, B, C = CANDIDATES
 
 
-def roll(n: int, share: float = 0.5) -> Roll:
-    return Roll(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in range(n)), QuorumPercentage(share, 1))
+def roll(n: int, share: float = 0.5) -> VoterSet:
+    return VoterSet(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in range(n)), QuorumPercentage(share, 1))
 
 
 def votes(*tenures: Tenure | None) -> dict[bytes, Register]:

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import survey
-from polity_cli.consensus.electorate import Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.wire import electorate_codec
 from tests.simulator.electorates import voter_id
@@ -19,7 +19,7 @@ def enrolled(*numbers):
 
 
 RECORD = first_record(POLITY, enrolled(1, 2, 3), MAJORITY)
-JOINT = RECORD.joint_with(Roll(enrolled(1, 2, 3, 4, 5), MAJORITY))
+JOINT = RECORD.joint_with(VoterSet(enrolled(1, 2, 3, 4, 5), MAJORITY))
 EVERYBODY = frozenset(voter_id(number) for number in range(1, 6))
 
 

@@ -9,7 +9,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tally import Chosen
@@ -34,7 +34,7 @@ def electorate(n: int, share: float = 0.5) -> Electorate:
 
 def joint(old: int, new: int) -> Electorate:
     rule = QuorumPercentage(0.5, 1)
-    return Electorate(POLITY, 2, (Roll(voters(*range(old)), rule), Roll(voters(*range(new)), rule)))
+    return Electorate(POLITY, 2, (VoterSet(voters(*range(old)), rule), VoterSet(voters(*range(new)), rule)))
 
 
 def state(voter: int, register: Register) -> State:

@@ -15,10 +15,10 @@ from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import starts, unit_watcher
-from polity_cli.units.members.duty import Duty, MemberWish
+from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.members import Members
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
 ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
@@ -69,7 +69,7 @@ class Tied:
 
     def __init__(self, units, restarts=None):
         self.definition = Definition("role", tuple(units), restarts=restarts)
-        self.tie = Tie.named_after(self.definition)
+        self.tie = ManagedService.named_after(self.definition)
         os.makedirs(self.tie.runtime_folder)
         for number, (name, text) in enumerate(units.items()):
             guards = f"[Unit]\nStartLimitIntervalSec=0\nConditionPathExists={self.tie.permit}\n"
@@ -95,7 +95,7 @@ class Tied:
         self._is_pinned = False
         self.group = Group(self.tie, self.definition, self._wakeup.wake)
         self._progress = self._progress or self._all_due()
-        self.group.apply(MemberWish(Duty.RUN), {})
+        self.group.apply(ResourceRequest(ResourceGoal.RUN), {})
         self.verdict = run_in_thread("loop", self._loop)
 
     def _all_due(self):
@@ -141,7 +141,7 @@ class Tied:
         self._abandoned.set()
         self._wakeup.wake()
         self.verdict.result(30)
-        self.group.apply(MemberWish(Duty.LEAVE), {})
+        self.group.apply(ResourceRequest(ResourceGoal.LEAVE), {})
 
     def wait_until(self, *, is_up):
         until(lambda: self.verdict.done() or self.ups[-1:] == [is_up], f"on_up({is_up})")
@@ -156,7 +156,7 @@ class Tied:
     def begin_stop(self):
         self.abandon()
         self._progress = None
-        self.group.apply(MemberWish(Duty.STOP), {})
+        self.group.apply(ResourceRequest(ResourceGoal.STOP), {})
         return self.group.removal
 
     def stop(self):
@@ -342,7 +342,7 @@ def systemd_is_asked_only_after_a_change_also_when_it_has_executed_itself_again(
         reloads.clear()
         sh(f"systemctl {verb}")
         until(lambda: reloads, verb)
-    members = Members(Tie.of("chatty-1"), Definition("role", ("chatty-1.service",)))
+    members = Members(ManagedService.of("chatty-1"), Definition("role", ("chatty-1.service",)))
     watching = unit_watcher.UnitWatcher(members, systemd_signals.listener)
 
     def is_calm():

@@ -33,8 +33,8 @@ while True:
         client.send(data)
 """
 ASK = """from polity_cli.units.supervisor import control
-from polity_cli.units.tie import Tie
-print(control.ask(Tie.of("fenced.service")).mode)
+from polity_cli.units.tie import ManagedService
+print(control.ask(ManagedService.of("fenced.service")).mode)
 """
 SHOP = "[Service]\nExecStart=sh -c 'exec >>/var/data/orders; echo order; exec sleep infinity'\n"
 DISK = "[Mount]\nWhat=tmpfs\nWhere=/var/data\nType=tmpfs\n"

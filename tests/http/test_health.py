@@ -36,7 +36,7 @@ def place(tmp_path, monkeypatch):
 def healthy(folder):
     """Yield the route, beside an open ledger and an inspector, as in an agent."""
     settings = Settings("", None, str(folder), "polity", None)
-    reports = board.Board()
+    reports = board.ReportStore()
     check = Health(reports)
     assert asyncio.run(error_of(check)) == "the voter has not begun to answer: the agent waits for Serf"
     with closing(Ledger.open(ledger_path(str(folder), "polity", "n1"), "n1")):

@@ -11,7 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.http.hosts import Hosts
 from polity_cli.http.server import BadRequest
 from polity_cli.http.service import HttpService
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from tests.http.servers import _is_listening, ask
 
 BROWSER = "Connection: keep-alive\r\n"
@@ -50,7 +50,7 @@ def test_the_service_names_the_setting_to_the_client_and_in_the_log(tmp_path, ca
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
     service = HttpService(
-        Settings("", None, str(tmp_path), "polity", None, http=HttpSettings(*address)), Board()
+        Settings("", None, str(tmp_path), "polity", None, http=HttpSettings(*address)), ReportStore()
     )
     thread = threading.Thread(target=service.run, daemon=True)
     thread.start()

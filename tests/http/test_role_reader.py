@@ -11,7 +11,7 @@ from polity_cli.consensus.tenure import VACANT
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.ledger_view import LedgerView
 from polity_cli.http.quorum import ListedTenures
-from polity_cli.http.role_reader import RoleReader, Urgency
+from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter.ledger import Ledger
 from tests.http.readers import quorum_of, record_queries
@@ -31,7 +31,7 @@ def n1(simulated, monkeypatch):
     return SimpleNamespace(cluster=cluster, view=view, reader=RoleReader(quorum, view), asked=asked)
 
 
-def read(reader, roles, urgency=Urgency.ASKED):
+def read(reader, roles, urgency=ReadPriority.ASKED):
     requests = [reader.request(role, urgency) for role in roles]
     asyncio.run(reader.read_all())
     assert all(request.is_set() for request in requests)
@@ -118,9 +118,11 @@ def test_roles_are_read_one_by_one_for_a_while_if_voters_make_no_list(n1, monkey
 
 def test_a_check_of_an_own_role_overtakes_the_other_reads(n1):
     n1.view.role_count = 500  # too many for a list by Serf
-    for role, urgency in zip("abc", (Urgency.AHEAD, Urgency.AHEAD, Urgency.ASKED), strict=True):
+    for role, urgency in zip(
+        "abc", (ReadPriority.AHEAD, ReadPriority.AHEAD, ReadPriority.ASKED), strict=True
+    ):
         n1.reader.request(role, urgency)
-    assert read(n1.reader, "b", Urgency.OWN) == ["n1"]
+    assert read(n1.reader, "b", ReadPriority.OWN) == ["n1"]
     assert n1.asked == ["b", "c", "a"]
 
 
@@ -138,7 +140,7 @@ def during_a_read(n1, monkeypatch, act):
             return role(name)
 
         monkeypatch.setattr(quorum, "role", slow_role)
-        n1.reader.request("a", Urgency.ASKED)
+        n1.reader.request("a", ReadPriority.ASKED)
         reading = asyncio.create_task(n1.reader.read_all())
         await started.wait()
         act()
@@ -148,7 +150,7 @@ def during_a_read(n1, monkeypatch, act):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("urgency", "reads"), [(Urgency.OWN, 1), (Urgency.AHEAD, 2)])
+@pytest.mark.parametrize(("urgency", "reads"), [(ReadPriority.OWN, 1), (ReadPriority.AHEAD, 2)])
 def test_clients_share_a_read_in_progress_but_an_announcement_needs_a_later_one(
     n1, monkeypatch, urgency, reads
 ):

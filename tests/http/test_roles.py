@@ -9,7 +9,7 @@ import pytest
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.http import roles
 from polity_cli.http.holding import TenureReading
-from polity_cli.http.role_reader import Urgency
+from polity_cli.http.role_reader import ReadPriority
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import BadRequest
 
@@ -116,14 +116,14 @@ def test_an_event_about_a_new_term_causes_a_reading_at_once(web):
     web.on_announcement("web", RECALLED)
     web.on_announcement("other", HELD)
     wanted = [(role, urgency) for role, _, urgency in web._reader.wanted]
-    assert wanted == [("web", Urgency.AHEAD), ("other", Urgency.AHEAD)]
+    assert wanted == [("web", ReadPriority.AHEAD), ("other", ReadPriority.AHEAD)]
 
 
 def test_the_roles_of_this_node_are_the_most_urgent(web, clock):
     web._reader.readings["db"] = TenureReading(RECALLED, clock.now_s, 0.0)
     clock.now_s += 1
     answer_now(web, "db"), answer_now(web)
-    assert [urgency for _, _, urgency in web._reader.wanted] == [Urgency.ASKED, Urgency.OWN]
+    assert [urgency for _, _, urgency in web._reader.wanted] == [ReadPriority.ASKED, ReadPriority.OWN]
 
 
 def test_names_that_no_role_can_have_are_not_asked_for(web):

@@ -9,7 +9,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance import arrival
-from polity_cli.maintenance.arrival import Arrival, Return
+from polity_cli.maintenance.arrival import MoveBack, TargetStartup
 from polity_cli.view.view import View
 from polity_cli.wire.report import LONGEST_START_S, NodeReport, Phase, WorkReport
 
@@ -45,13 +45,13 @@ def failure_after(session, watched, seconds):
 
 def way_back(session):
     session.held[lock_of("db")] = Tenure(3, "n2", b"claim")
-    failed = Arrival("db", 1, ["n2"])
+    failed = TargetStartup("db", 1, ["n2"])
     assert failure_after(session, failed, LONGEST_START_S)
-    return Return(failed, "n1")
+    return MoveBack(failed, "n1")
 
 
 def test_a_slow_stop_is_no_part_of_the_next_start(session):
-    watched = Arrival("db", 1, ["n2"])
+    watched = TargetStartup("db", 1, ["n2"])
     assert not failure_after(session, watched, 2 * LONGEST_START_S)
     session.held[lock_of("db")] = Tenure(3, "n2", b"claim")
     assert not failure_after(session, watched, LONGEST_START_S - 1)

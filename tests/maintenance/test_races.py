@@ -14,7 +14,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
 from polity_cli.maintenance import patience, transfer_target
 from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
@@ -41,7 +41,7 @@ def pin(cluster):
 
 
 def drain(cluster, *, force=False):
-    Drain("n1", "", force=force).run(Patience(cluster.client("n2").session, Deadline(60), Stop(), print))
+    Drain("n1", "", force=force).run(RetryLoop(cluster.client("n2").session, Deadline(60), Stop(), print))
 
 
 @pytest.mark.parametrize("force", [False, True])

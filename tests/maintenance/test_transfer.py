@@ -10,7 +10,7 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.maintenance import arrival, patience, transfer_target
-from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
@@ -47,7 +47,7 @@ def cluster(simulated, reports):
 def transfer(cluster, to="n2", role="db", **options):
     """Return the new tenure and the warnings."""
     work = Transfer(TransferRequest(to, **options))
-    retries = Patience(cluster.client("n3").session, Deadline(30), Stop(), print)
+    retries = RetryLoop(cluster.client("n3").session, Deadline(30), Stop(), print)
     if options.get("wait_for_jobs"):
         outcome = work.attempt_after_jobs(retries, role)
     else:

@@ -13,7 +13,7 @@ import pytest
 from polity_cli.client.reconfigure import change_electorate
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Enrolled, Roll
+from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.messages import OTHER_POLITY, Register
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
@@ -54,7 +54,7 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: F
     five.down -= {"n2", "n3"}
     five.status.clear()
     newcomers = [Enrolled(name.encode() * 4, name) for name in ("n2", "n3")]
-    wanted = Roll(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
+    wanted = VoterSet(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
     changed = change_electorate(
         five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30, five.clock)
     )
@@ -104,7 +104,7 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> Non
 
 def test_a_node_that_is_no_voter_cannot_be_rescued(five: Five) -> None:
     others = [e for e in five.old.voters if e.node != "n1"]
-    without = five.old._replace(epoch=3, rolls=(Roll(tuple(sorted(others)), five.old.current.rule),))
+    without = five.old._replace(epoch=3, rolls=(VoterSet(tuple(sorted(others)), five.old.current.rule),))
     five.enter(without, "n1")
     before = rows(five.path)
     with pytest.raises(Unfit, match="n1 is not one of the voters"):

@@ -9,7 +9,7 @@ import pytest
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, Unfit
 from polity_cli.membership import voters
@@ -70,7 +70,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
-    wish = Wish(enrol=(Enrolled(voter_id(4), "n4"),))
+    wish = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the change was decided"):
         voters.carry_out(it, wish, found, deadline=Deadline(8))
 
@@ -81,7 +81,7 @@ def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
-        voters.carry_out(it, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
+        voters.carry_out(it, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
     assert "this command cannot take effect later" in caught.value.hint
 
 
@@ -97,7 +97,9 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     with pytest.raises(NoQuorum):
         voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, deadline=Deadline(3))
     cluster.down.clear()
-    changed = voters.carry_out(late, Wish(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20))
+    changed = voters.carry_out(
+        late, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
+    )
     assert (changed.electorate.epoch, changed.electorate.current) == (5, roll(1, 2, 3, 4))
     entered = cluster.ledger("n4")
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate

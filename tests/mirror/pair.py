@@ -7,14 +7,14 @@ returns the next pair, or None if DRBD would not do that.
 from typing import NamedTuple
 
 from polity_cli.units.storage.mirror import rules
-from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
 from tests.judges.operation import Violation
 
 UP_TO_DATE, CONSISTENT, OUTDATED, INCONSISTENT, DISKLESS, UNKNOWN = DiskState
 
 
 class Side(NamedTuple):
-    half: Half = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE, was_proven=True)
+    half: ReplicaState = ReplicaState(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE, was_proven=True)
     has_all: bool = True
     """Whether the disk has each confirmed write."""
     is_ahead: bool = False
@@ -91,7 +91,7 @@ def cut(pair):
 
 
 def crash(pair):
-    own = pair.own._replace(half=Half(), discards=False, stored=_metadata(pair.own))
+    own = pair.own._replace(half=ReplicaState(), discards=False, stored=_metadata(pair.own))
     return Pair(own, pair.other, is_linked=False)
 
 
@@ -104,7 +104,7 @@ def fail_disk(pair):
 
 
 def replace_disk(pair):
-    return _with(pair, Side(Half(), has_all=False, stored=(INCONSISTENT, UNKNOWN)))
+    return _with(pair, Side(ReplicaState(), has_all=False, stored=(INCONSISTENT, UNKNOWN)))
 
 
 def attach_empty_disk(pair):
@@ -228,7 +228,9 @@ def lose_last_packet(pair):
 def attach(pair):
     if pair.own.half.link is not MirrorLink.DOWN:
         return None
-    return _with(pair, pair.own._replace(half=Half(MirrorLink.STANDALONE, *pair.own.stored), stored=None))
+    return _with(
+        pair, pair.own._replace(half=ReplicaState(MirrorLink.STANDALONE, *pair.own.stored), stored=None)
+    )
 
 
 def connect(pair, *, discards):

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.storage.mirror import configuration, drbd, handler, resources
-from polity_cli.units.storage.mirror.keeper import Keeper
+from polity_cli.units.storage.mirror.keeper import MirrorController
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
@@ -102,7 +102,7 @@ def test_an_error_in_another_file_is_only_a_warning(folder, monkeypatch, draft, 
 
 
 def test_the_handlers_use_the_fallback_file_only_while_it_is_needed(folder, calls):
-    keeper = Keeper(resources.find("/dev/drbd0"), "db")
+    keeper = MirrorController(resources.find("/dev/drbd0"), "db")
     (folder / "r1.res").write_text(DRAFT)
     keeper.reconfigure(resources.find("/dev/drbd0"))
     path = keeper.resource.fallback.path
@@ -124,5 +124,5 @@ def test_a_draft_does_not_stand_in_for_a_broken_resource(folder, monkeypatch, st
 
 def test_a_resource_with_a_broken_file_can_be_disconnected(folder, calls):
     (folder / "r0.res").write_text("resource r0 {")
-    Keeper(resources.find_running("/dev/drbd0"), "db").disconnect()
+    MirrorController(resources.find_running("/dev/drbd0"), "db").disconnect()
     assert calls[-1] == ("drbdsetup", "disconnect", "ipv4:10.0.2.1:7789", "ipv4:10.0.2.2:7789", "--force")

@@ -7,7 +7,7 @@ from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import identity, marks, peer, rules
 from polity_cli.units.storage.mirror.marks import Copy
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink, PeerCopy
+from polity_cli.units.storage.mirror.rules import Current, DiskState, MirrorLink, PeerCopy, ReplicaState
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.disks import MIB, AttachedDisk
 
@@ -69,7 +69,7 @@ def test_a_grown_disk_that_was_larger_than_its_peer_is_found_by_its_recorded_siz
 def test_a_mismatched_or_unknown_id_neither_discards_nor_starts_nor_repairs(node, recorded, attached):
     tenure = Tenure(3, Copy(node, recorded).holder, marked_claim(bytes(8), marks._BY_RULE))
     current = marks.Mark("mark", tenure).seen_by(Copy(node, attached))
-    half = Half(MirrorLink.STANDALONE, DiskState.UP_TO_DATE, was_proven=True)
+    half = ReplicaState(MirrorLink.STANDALONE, DiskState.UP_TO_DATE, was_proven=True)
     assert current is Current.UNCONFIRMED
     assert not rules.must_discard(current, half, PeerCopy.CURRENT)
     assert not rules.may_promote(current, half)

@@ -17,7 +17,7 @@ from polity_cli.units.setup import disk_fence
 from polity_cli.units.setup.mirrors import check_name, check_new_half, forget_former
 from polity_cli.units.storage import devices, registry
 from polity_cli.units.storage.mirror import drbd, handler, identity, keeper, marks
-from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.report import WorkReport
 
@@ -48,10 +48,12 @@ def mirror():
 
 
 def test_each_device_has_its_own_state(texts):
-    sending = Half(MirrorLink.CONNECTED, DiskState.UP_TO_DATE, DiskState.INCONSISTENT, is_primary=True)
+    sending = ReplicaState(
+        MirrorLink.CONNECTED, DiskState.UP_TO_DATE, DiskState.INCONSISTENT, is_primary=True
+    )
     assert drbd.observe(0) == sending._replace(synced_percent=7)
-    assert drbd.observe(1) == drbd.observe(2) == Half()
-    assert drbd.observe(10) == Half(MirrorLink.STANDALONE, is_primary=True, is_frozen=True)
+    assert drbd.observe(1) == drbd.observe(2) == ReplicaState()
+    assert drbd.observe(10) == ReplicaState(MirrorLink.STANDALONE, is_primary=True, is_frozen=True)
 
 
 @pytest.mark.parametrize("source", ["/dev/drbd0", "/dev/drbd/by-res/r0/0"])
@@ -176,7 +178,7 @@ def test_a_resync_that_never_starts_is_reported_as_frozen(texts, monkeypatch, tm
     texts["status"] = STATUS.replace("SyncSource", link)
     monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
     monkeypatch.setattr(identity, "disk_id", lambda _: "A")
-    monkeypatch.setattr(keeper.Keeper, "update_mark", lambda *_, **__: None)
+    monkeypatch.setattr(keeper.MirrorController, "update_mark", lambda *_, **__: None)
     storage = mirror()
     for now_s in range(after_s):
         monkeypatch.setattr(keeper, "boottime_s", lambda now_s=now_s: now_s)

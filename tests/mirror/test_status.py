@@ -15,15 +15,15 @@ from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.setup import mirrors
 from polity_cli.units.storage.mirror import drbd, marks
 from polity_cli.units.storage.mirror.findings import MirrorView, fields_of
-from polity_cli.units.storage.mirror.rules import Current, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import Current, MirrorLink, ReplicaState
 from polity_cli.view.view import View
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.pair import CONSISTENT, DISKLESS, INCONSISTENT, UP_TO_DATE
 from tests.status.facts import NOW, held, judge, service
 
-ALONE = Half(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
-WHOLE = Half(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+ALONE = ReplicaState(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
+WHOLE = ReplicaState(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
 
 
 def report(phase, half, current, **options):
@@ -113,7 +113,7 @@ def test_a_stale_copy_blocks_the_role_only_once_the_holder_is_known_to_be_gone()
 
 
 def test_the_hint_for_a_loss_names_the_node_with_the_better_copy():
-    rebooted = report("unfit", Half(MirrorLink.CONNECTING, CONSISTENT), Current.OWN)
+    rebooted = report("unfit", ReplicaState(MirrorLink.CONNECTING, CONSISTENT), Current.OWN)
     work = judged(service(held("db1"), waiting=(), idle="lease_over"), db1=rebooted)
     assert "accept-loss web` on db1" in work.problems[0].hint
 

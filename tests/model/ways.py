@@ -12,7 +12,7 @@ may be lost, so this includes voters that only one way reaches, for a while or f
 from __future__ import annotations
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
@@ -31,7 +31,7 @@ _REPLY_BYTES = {Route.SERF: codec.RESPONSE_BYTES, Route.DIRECT: REPLY_BYTES}
 _ANSWER_S = {Route.SERF: 0.2, Route.DIRECT: 0.002}
 
 
-def paced(pace: Pace, route: Route) -> Pace:
+def paced(pace: RetryTiming, route: Route) -> RetryTiming:
     """The pace of a proposer whose answers come this way."""
     return pace.for_answers_after(_ANSWER_S[route])
 

@@ -4,7 +4,7 @@ from itertools import permutations
 from random import Random
 
 from polity_cli.config.notify import NotifySettings
-from polity_cli.notify.journal import Incident, Journal, Told, incidents_in
+from polity_cli.notify.journal import DeliveryStage, Incident, Journal, incidents_in
 from polity_cli.notify.message import compose
 from polity_cli.transport.questions import decode, encode
 
@@ -13,16 +13,18 @@ def test_an_incident_that_ends_while_its_beginning_is_sent_still_needs_its_all_c
     versions = (
         Incident("a"),
         Incident("a", ended_at=5, serial=2),
-        Incident("a", told=Told.BEGINNING, serial=3),
+        Incident("a", told=DeliveryStage.BEGINNING, serial=3),
     )
     for order in permutations(versions):
-        assert Journal(order).untold == [Incident("a", ended_at=5, told=Told.BEGINNING, serial=3)]
+        assert Journal(order).untold == [Incident("a", ended_at=5, told=DeliveryStage.BEGINNING, serial=3)]
 
 
 def test_only_incidents_of_an_earlier_change_are_forgotten():
     journal = Journal().changed([Incident("open"), Incident("untold", ended_at=1)])
     for change in "ab":
-        journal = journal.changed(Incident(f"{change}{n}", ended_at=1, told=Told.ALL) for n in range(600))
+        journal = journal.changed(
+            Incident(f"{change}{n}", ended_at=1, told=DeliveryStage.ALL) for n in range(600)
+        )
         assert {it.id for it in journal} == {"open", "untold", *(f"{change}{n}" for n in range(600))}
 
 

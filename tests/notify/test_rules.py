@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.notify.snapshot import Retries
 from polity_cli.notify.takeovers import TakeOver
-from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status.work import ScheduledJob, Service
 from tests.notify.bugs import BUGS
 from tests.notify.world import EPOCH, World, error, warning
@@ -20,7 +20,9 @@ def web(state):
 
 
 def backup(state, attempt=1):
-    run = SlotRun("1", Fate.RUNNING if state == "running" else Fate.ENDED, "n2", attempt=attempt)
+    run = SlotRun(
+        "1", SlotOutcome.RUNNING if state == "running" else SlotOutcome.ENDED, "n2", attempt=attempt
+    )
     return [ScheduledJob("backup", state, None, None, run, None)]
 
 
@@ -45,7 +47,7 @@ def test_an_outage_that_becomes_a_block_is_news_and_no_all_clear():
 
 
 def timed(state, at, upcoming=None):
-    run = SlotRun("1", Fate.ENDED, "n2", begun_at=at, ended_at=at)
+    run = SlotRun("1", SlotOutcome.ENDED, "n2", begun_at=at, ended_at=at)
     return [ScheduledJob("backup", state, None, None, run, upcoming)]
 
 

@@ -60,12 +60,12 @@ def a_tombstone_is_settled_like_any_role(patch):
     Directed(horizon_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own),
 )
 def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
-    patch.setattr(horizon.Inherited, "after_lists", lambda self, electorate, listing: self)
+    patch.setattr(horizon.NextHorizon, "after_lists", lambda self, electorate, listing: self)
 
 
 @bug(ModelCheck(DELETED, "S3"))
 def a_horizon_is_not_handed_on(patch):
-    patch.setattr(horizon.Inherited, "sent_in", lambda self, electorate: ZERO)
+    patch.setattr(horizon.NextHorizon, "sent_in", lambda self, electorate: ZERO)
 
 
 @bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())

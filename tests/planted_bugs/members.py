@@ -8,7 +8,7 @@ from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import changes, deadlines, obedience
+from polity_cli.units.supervisor.rules import changes, deadlines, request_rules
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
@@ -38,7 +38,7 @@ def a_unit_with_a_job_counts_as_up(patch):
 
 @bug(RandomTies("M4", first=86))
 def a_blocked_role_makes_its_supervisors_deaf(patch):
-    patch.setattr(obedience, "answered_in_time", lambda decision, facts: decision)
+    patch.setattr(request_rules, "answered_in_time", lambda decision, facts: decision)
     for mode in (Mode.BLOCKED, Mode.AWAITING_LOCK):
         alter_facts(patch, mode, lambda facts: facts._replace(pending=None))
 

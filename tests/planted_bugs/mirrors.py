@@ -4,7 +4,7 @@ from functools import cache
 
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.storage.mirror import marks, nfs, peer, rules
-from polity_cli.units.storage.mirror.keeper import Keeper
+from polity_cli.units.storage.mirror.keeper import MirrorController
 from polity_cli.units.storage.mirror.rules import Current, PeerCopy
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from tests.mirror import model, pair
@@ -69,7 +69,7 @@ def a_disk_that_is_only_consistent_works_alone(patch):
 
 @bug(MirrorModel(("crashes",)))
 def a_failed_handshake_proves_a_copy(patch):
-    patch.setattr(rules.Half, "is_proven", rules.Half.is_up_to_date)
+    patch.setattr(rules.ReplicaState, "is_proven", rules.ReplicaState.is_up_to_date)
 
 
 @bug(
@@ -163,7 +163,7 @@ def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
         current = seen_by(mark, copy)
         return Current.OTHER if current is Current.UNCONFIRMED else current
 
-    patch.setattr(Keeper, "_read_disk_id", cache(Keeper._read_disk_id))
+    patch.setattr(MirrorController, "_read_disk_id", cache(MirrorController._read_disk_id))
     patch.setattr(marks.Mark, "seen_by", seen_as_other)
     patch.setattr(peer, "copy_on", lambda *_: PeerCopy.CURRENT)
 
@@ -192,7 +192,7 @@ def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
     )
 )
 def a_pending_discard_survives_the_upgrade(patch):
-    patch.setattr(Keeper, "disconnect", lambda _: None)
+    patch.setattr(MirrorController, "disconnect", lambda _: None)
 
 
 @bug(
@@ -221,4 +221,4 @@ def a_failed_inspection_stops_the_service(patch):
     )
 )
 def a_drained_node_brings_drbd_up_again(patch):
-    patch.setattr(Keeper, "_stays_down", lambda *_: False)
+    patch.setattr(MirrorController, "_stays_down", lambda *_: False)

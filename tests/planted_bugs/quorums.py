@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.consensus import electorate, listing, proposer, tally
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.messages import State
 from polity_cli.consensus.operation import Proposer
@@ -83,10 +83,10 @@ def _votes_at_the_highest(promises: dict[bytes, State]) -> tuple[Ballot, Counter
     return highest, Counter(s.tenure for s in promises.values() if s.accepted == highest)
 
 
-def _recover_with(patch: Patch, pick: Callable[[Counter[Tenure], int, Roll], Tenure]) -> None:
+def _recover_with(patch: Patch, pick: Callable[[Counter[Tenure], int, VoterSet], Tenure]) -> None:
     """Have recovery `pick` among the votes of a fast ballot; it gets the number of unseen voters."""
 
-    def recover(promises: dict[bytes, State], roll: Roll) -> Tenure:
+    def recover(promises: dict[bytes, State], roll: VoterSet) -> Tenure:
         highest, votes = _votes_at_the_highest(promises)
         return pick(votes, roll.n - len(promises), roll) if highest.is_fast else min(votes)
 
@@ -95,7 +95,7 @@ def _recover_with(patch: Patch, pick: Callable[[Counter[Tenure], int, Roll], Ten
 
 @bug(ModelCheck(ELECTION_AND_RECALL, "S2"), RandomSchedules("5"))
 def recovery_ignores_unseen_votes(patch: Patch) -> None:
-    def pick(votes: Counter[Tenure], unseen: int, roll: Roll) -> Tenure:
+    def pick(votes: Counter[Tenure], unseen: int, roll: VoterSet) -> Tenure:
         tenure, count = votes.most_common(1)[0]
         return tenure if count >= roll.f else tenure.vacancy_before()
 

@@ -19,7 +19,7 @@ from polity_cli.consensus import (
 )
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
@@ -162,7 +162,7 @@ def bare_promises_are_not_listed(patch: Patch) -> None:
     patch.setattr(MemoryLedger, "roles", roles)
 
 
-def _quorum_of(patch: Patch, pick: Callable[[Electorate], Roll]) -> None:
+def _quorum_of(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
     def is_quorum(self: Electorate, ids: Collection[bytes], *, at_least: int = 0) -> bool:
         roll = pick(self)
         return roll.count(ids) >= max(roll.q, at_least)
@@ -254,10 +254,10 @@ def nothing_is_carried_over(patch: Patch) -> None:
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
 
-def _carry_by(patch: Patch, pick: Callable[[Electorate], Roll]) -> None:
+def _carry_by(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
     shipped = carry_over._decided
 
-    def decided(c: Reconfiguration, carry: carry_over.Carry) -> frozenset[str]:
+    def decided(c: Reconfiguration, carry: carry_over.RoleCopyBatch) -> frozenset[str]:
         alone = c.electorate._replace(rolls=(pick(c.electorate),))
         return shipped(c._replace(electorate=alone), carry)
 
@@ -342,7 +342,7 @@ def a_second_coordinator_trusts_the_first(patch: Patch) -> None:
 
     def begin(
         electorate: Electorate,
-        target: Roll | None,
+        target: VoterSet | None,
         *,
         now_s: float,
         rng: Randomness,

@@ -10,14 +10,14 @@ from polity_cli.run.holder import Holder
 from polity_cli.run.work_lock import WorkLock, free
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.inheritance import InheritedRole
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
-from polity_cli.units.supervisor.rules import deadlines, obedience, working
+from polity_cli.units.supervisor.rules import deadlines, request_rules, working
 from polity_cli.units.supervisor.rules.decide import RULES
-from polity_cli.units.supervisor.rules.decision import Errand, Transition
-from polity_cli.units.supervisor.succession import Succession
+from polity_cli.units.supervisor.rules.decision import BackgroundTask, Transition
+from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor import Supervisor
 from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
@@ -44,13 +44,13 @@ def _reload(lease_s, at_s=4.0):
 
 @bug(_finds("G5", _reload(2), lease_s=2))
 def a_replacement_needs_no_longer_lease(patch):
-    patch.setattr(obedience, "has_time_for", lambda *_: True)
+    patch.setattr(request_rules, "has_time_for", lambda *_: True)
 
 
 @bug(_finds("G5", _reload(60), lease_s=3))
 def the_longer_lease_ignores_the_new_line(patch):
-    shipped = obedience.needed_s
-    patch.setattr(obedience, "needed_s", lambda order, bounds: shipped(order._replace(lease_s=0), bounds))
+    shipped = request_rules.needed_s
+    patch.setattr(request_rules, "needed_s", lambda order, bounds: shipped(order._replace(lease_s=0), bounds))
 
 
 @bug(_finds("G1", _reload(3), _cut(5.0), lease_s=3))
@@ -71,7 +71,7 @@ def the_new_program_takes_a_fresh_deadline(patch):
 
 @bug(_finds("G5", _reload(10)))
 def the_new_program_starts_on_an_empty_node(patch):
-    patch.setattr(Succession, "inherit", lambda self, state, inherited: state)
+    patch.setattr(SupervisorReplacement, "inherit", lambda self, state, inherited: state)
 
 
 @bug(_finds("G7", Incident(0.5001, "n0", Kind.KILL_RUNNER), adopter="n0", stops_s=(0.1,)))
@@ -116,7 +116,7 @@ def the_lock_can_lapse_before_the_holder_has_a_deadline(patch):
 
 @bug(_finds("G1", PIN, UNPIN, _cut(12.0)))
 def an_unpin_without_an_answer_counts_as_not_done(patch):
-    shipped = Custody.restoring_lease
+    shipped = WorkLockManager.restoring_lease
 
     def restoring_lease(self):
         self.renewals.confirmer.stop()  # the answers are lost
@@ -124,12 +124,12 @@ def an_unpin_without_an_answer_counts_as_not_done(patch):
         return shipped(self)
 
     def running(state, facts):
-        if Errand.RESTORE_LEASE not in facts.busy:
+        if BackgroundTask.RESTORE_LEASE not in facts.busy:
             return working.running(state, facts)
         patch.setattr(working, "_may_unpin", lambda *_: False)
         return Transition(Mode.PINNED, state, "has no answer")
 
-    patch.setattr(Custody, "restoring_lease", restoring_lease)
+    patch.setattr(WorkLockManager, "restoring_lease", restoring_lease)
     patch.setitem(RULES, Mode.RUNNING, running)
 
 
@@ -186,7 +186,7 @@ DISK_PIN = Incident(8.0, "n1", Repair.PIN)
 
 @bug(_finds("G8", PAUSE, DISK_PIN, stops_s=(0.1,)))
 def a_request_for_the_disk_counts_as_a_transfer(patch):
-    patch.setattr(Custody, "pin_on_request", lambda *_: None)
+    patch.setattr(WorkLockManager, "pin_on_request", lambda *_: None)
 
 
 @bug(_finds("G8", PAUSE, DISK_PIN, UNPIN._replace(at_s=14.0), stops_s=(0.1,)))

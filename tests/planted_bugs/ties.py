@@ -10,7 +10,7 @@ from polity_cli.run.work_lock import WorkLock
 from polity_cli.units.fences import watchdog
 from polity_cli.units.members.duty import StopFacts
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules.decision import Errand
+from polity_cli.units.supervisor.rules.decision import BackgroundTask
 from polity_cli.units.watchdog_owner import Owner
 from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.decisions import alter_decisions, alter_facts, with_timers
@@ -96,7 +96,7 @@ def a_lost_role_stops_nothing(patch):
 @bug(_finds("G1", RECALL, **MANUAL))
 def the_lock_is_given_back_before_the_check(patch):
     def give_back(decision, facts):
-        return decision.with_errand(Errand.RELEASE_LOCK) if facts.lock.lease else decision
+        return decision.with_errand(BackgroundTask.RELEASE_LOCK) if facts.lock.lease else decision
 
     alter_decisions(patch, Mode.STOPPING, give_back)
 

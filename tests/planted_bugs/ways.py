@@ -8,7 +8,7 @@ from __future__ import annotations
 from polity_cli.consensus import carry_over, inventory, listing, proposer, reconfiguration
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Pace
+from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.voter import handler
 from polity_cli.wire import codec
@@ -28,7 +28,7 @@ def at_a_quick_pace_a_quorum_of_votes_wins(patch):
 
     def decided(op):
         with patch.context() as quick:
-            if op.pace.grace_s < Pace().grace_s:
+            if op.pace.grace_s < RetryTiming().grace_s:
                 quick.setattr(Electorate, "is_fast_quorum", Electorate.is_quorum)
             return shipped(op)
 

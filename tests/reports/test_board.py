@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.config.settings import Settings
 from polity_cli.reports import board as board_module
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from polity_cli.reports.inspector import Inspector
 from polity_cli.system.disks import HUNG_S
 from polity_cli.system.stop import Stop
@@ -28,7 +28,7 @@ def clock(monkeypatch):
 
 @pytest.fixture
 def board(clock):
-    return Board()
+    return ReportStore()
 
 
 def report(board, **question):
@@ -56,7 +56,7 @@ def test_the_latest_lost_quorums_outlast_their_runs(board):
 def test_a_double_mount_outlasts_a_new_line_a_good_start_and_the_agent_until_it_is_cleared(board, clock):
     tie = WEB._replace(origin="tie", members=("srv.mount",))
     run(board, tie._replace(mounted_beside="db2"))
-    restarted = Board()
+    restarted = ReportStore()
     restarted.restore(board.remembered().values())
     with restarted.connection() as tell:
         tell(tie._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
@@ -146,7 +146,7 @@ def test_the_file_outlasts_the_agent_and_is_written_only_after_a_change(tmp_path
     settings, path = Settings("", None, str(tmp_path), "polity", None), tmp_path / "polity@n1.report"
 
     def agent(work):
-        inspector, stop = Inspector(board := Board(), settings, "n1", lambda: settings), Stop()
+        inspector, stop = Inspector(board := ReportStore(), settings, "n1", lambda: settings), Stop()
         heard = run(board, work)
         stop.set()
         inspector.run(stop)

@@ -13,7 +13,7 @@ import pytest
 
 from polity_cli.errors import BadConfiguration
 from polity_cli.run import run_locks
-from polity_cli.run.lender import Lender
+from polity_cli.run.lender import RunFileService
 
 
 def test_a_run_locks_its_role_and_leaves_a_record_of_it(tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ def test_a_borrower_does_not_keep_a_file_that_was_removed_before_its_lock(tmp_pa
 
 def test_a_borrower_passes_one_frozen_block_and_keeps_all_others_out(tmp_path: Path) -> None:
     place = str(tmp_path / "own"), "polity", "n1", "job"
-    agent = Lender(str(tmp_path), "polity", "n1")
+    agent = RunFileService(str(tmp_path), "polity", "n1")
 
     def borrow(role: str) -> int:
         with agent.open_run_file(role) as file:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from polity_cli.config.failover import MAX_PRIORITY
-from polity_cli.run.spread import HeirQueue, even_heirs, priority_of
+from polity_cli.run.spread import CandidateQueue, even_heirs, priority_of
 
 
 def settle(queues, own_services, rng):
@@ -19,7 +19,7 @@ def settle(queues, own_services, rng):
         if not willing:
             return Counter(own_services) + Counter(heirs.values())
         for seat, (first, *others), _ in rng.sample(willing, rng.randint(1, len(willing))):
-            queues[seat] = HeirQueue(seat, [*others, first], next(tickets))
+            queues[seat] = CandidateQueue(seat, [*others, first], next(tickets))
     raise AssertionError("the heirs keep stepping back")
 
 
@@ -28,7 +28,7 @@ def draw(rng, nodes, services, *, are_everywhere):
     for _ in range(services):
         seat = str(rng.random())
         standbys = list(nodes) if are_everywhere else rng.sample(nodes, rng.randint(1, len(nodes)))
-        queues[seat] = HeirQueue(seat, standbys, rng.randrange(100))
+        queues[seat] = CandidateQueue(seat, standbys, rng.randrange(100))
     return queues
 
 

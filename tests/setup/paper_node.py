@@ -59,7 +59,10 @@ class PaperNode:
 
     def options(self) -> list[tuple[str, ...]]:
         """Return the options of each role, as the node's report would have them."""
-        ties = [described(tie.Line.of(found.command()).shared_options()) for found in tie.Tie.all()]
+        ties = [
+            described(tie.SupervisorCommand.of(found.command()).shared_options())
+            for found in tie.ManagedService.all()
+        ]
         return [*ties, *(report_of(units.definition()).options for units in JobUnits.all())]
 
     def wipe(self) -> None:

@@ -19,7 +19,7 @@ from enum import Enum
 from random import Random
 from typing import NamedTuple
 
-from polity_cli.consensus.operation import Pace, Purpose
+from polity_cli.consensus.operation import Purpose, RetryTiming
 from polity_cli.consensus.tenure import Tenure
 from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import (
@@ -70,7 +70,7 @@ class PlannedOperation(NamedTuple):
     hint: int | None
     alive: tuple[int, ...] | None
     at_least: int
-    pace: Pace
+    pace: RetryTiming
     rate: float
     limit_s: float
     dies_after: int | None
@@ -284,7 +284,7 @@ def draw_operations(rng: Random, n: int, size: int, roles: tuple[str, ...]) -> t
                 hint=rng.randrange(n) if chance() < stale else None,
                 alive=tuple(rng.sample(range(n), rng.randrange(n + 1))) if chance() < 0.05 else None,
                 at_least=rng.randrange(n + 1) if chance() < 0.1 else 0,
-                pace=Pace(reads=reads, asks=rng.randrange(1, 4)),
+                pace=RetryTiming(reads=reads, asks=rng.randrange(1, 4)),
                 rate=1.0 if chance() < 0.5 else fast,
                 limit_s=patience_s * (0.2 + chance()),
                 dies_after=1 + int(rng.expovariate(0.15)) if chance() < death else None,

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from polity_cli.consensus import reconfiguration_state
-from polity_cli.consensus.operation import Outcome, Pace, Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from tests.judges.operation import Violation
 from tests.simulation.plan import PlannedChange, PlannedOperation, QuietPhase
 from tests.simulator.electorates import ROLE, enter, founding_record
@@ -121,7 +121,20 @@ def _check_alone(
     net.clear()
     schedule.begin(
         PlannedOperation(
-            number, 0.0, purpose, role, home, None, None, hint, tuple(alive), 0, Pace(), 1.0, PATIENCE_S, None
+            number,
+            0.0,
+            purpose,
+            role,
+            home,
+            None,
+            None,
+            hint,
+            tuple(alive),
+            0,
+            RetryTiming(),
+            1.0,
+            PATIENCE_S,
+            None,
         )
     )
     op = schedule.operations[-1]

@@ -23,7 +23,7 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import OperationPhase, Order, Pace, Purpose, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN
 from polity_cli.voter import handler
 from polity_cli.wire import codec
@@ -161,7 +161,7 @@ class Script:
             on_step=self.checker.moved,
         )
         self.checker.began(op)
-        op.begin(local=local, pace=Pace(reads=1))
+        op.begin(local=local, pace=RetryTiming(reads=1))
         self._rng.floor = 0
         return op
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.consensus.electorate import Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.voter import handler
 from polity_cli.wire import codec
@@ -166,7 +166,7 @@ def node_names(count):
 
 def roll(*numbers, rule=SimpleMajority):
     """The voters of the nodes with these numbers."""
-    return Roll(tuple(sorted(Enrolled(voter_id(number), f"n{number}") for number in numbers)), rule)
+    return VoterSet(tuple(sorted(Enrolled(voter_id(number), f"n{number}") for number in numbers)), rule)
 
 
 def unreliable(loss, doubling, lateness=0.0, late_by_s=1.0):

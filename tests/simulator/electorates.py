@@ -9,7 +9,7 @@ from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import epochs
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll, first_record
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.messages import Offer
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
 from polity_cli.voter import handler
@@ -56,9 +56,9 @@ class Voters(NamedTuple):
     rule: QuorumRule = MAJORITY
 
     @property
-    def roll(self) -> Roll:
+    def roll(self) -> VoterSet:
         enrolled = (Enrolled(voter_id(i), f"n{node_of(i)}") for i in self.numbers)
-        return Roll(tuple(sorted(enrolled)), self.rule)
+        return VoterSet(tuple(sorted(enrolled)), self.rule)
 
 
 def majority_of(*numbers: int) -> Voters:

@@ -13,9 +13,9 @@ from typing import Any
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer, reconfiguration
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Randomness, Step
-from polity_cli.consensus.operation import Order, Pace, Proposer
+from polity_cli.consensus.operation import Order, Proposer, RetryTiming
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.wire import electorate_codec
 from tests.simulator.faults import Parcel
@@ -72,7 +72,7 @@ class SimProcess:
         self._alive = alive
         self._port = EventPort(net, home, self)
         self.network = self._port.network()
-        self._pace = Pace()
+        self._pace = RetryTiming()
         self._listens_at_s = inf
 
     @property
@@ -170,7 +170,7 @@ class SimOperation(SimProcess):
     state: Proposer
 
     def __init__(self, net: SimNet, order: Order, electorate: Electorate, **rest: Any) -> None:
-        super().__init__(net, electorate, Proposer(order, electorate, Pace(), frozenset()), **rest)
+        super().__init__(net, electorate, Proposer(order, electorate, RetryTiming(), frozenset()), **rest)
         self.order = order
         self.news: m.Announce | None = None
 
@@ -179,7 +179,7 @@ class SimOperation(SimProcess):
         *,
         local: m.Register | None,
         alive: Collection[bytes] | None = None,
-        pace: Pace = Pace(),  # noqa: B008 - immutable
+        pace: RetryTiming = RetryTiming(),  # noqa: B008 - immutable
     ) -> None:
         """Start it now; see `proposer.start`."""
         self._pace = pace
@@ -217,7 +217,7 @@ class SimChange(SimProcess):
         self,
         net: SimNet,
         electorate: Electorate,
-        target: Roll | None,
+        target: VoterSet | None,
         *,
         home: str,
         raises: bool = False,

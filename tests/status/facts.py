@@ -7,7 +7,7 @@ from polity_cli.consensus.tenure import EXITED, PINNED, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run.reasons import ended_with
-from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status import judge as shipped
 from polity_cli.status.work import RoleFacts, SeatFacts
 from polity_cli.view.view import StandbyNote, View
@@ -51,9 +51,9 @@ def service(*steps, role="web", use=SERVICE, waiting=("db2", "db3"), unfit=None,
     return RoleFacts(role, use, [seat(*steps, name=role, **fields)], waiting, unfit or {})
 
 
-def job(fate=Fate.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTLY, reason="", **fields):
-    is_running = fate is Fate.RUNNING
-    end = (None, None) if is_running else (SLOT_AT + 60, code if fate is Fate.ENDED else None)
+def job(fate=SlotOutcome.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTLY, reason="", **fields):
+    is_running = fate is SlotOutcome.RUNNING
+    end = (None, None) if is_running else (SLOT_AT + 60, code if fate is SlotOutcome.ENDED else None)
     run = SlotRun(slot, fate, "db2", 1, SLOT_AT, *end, reason)
     tenure = (
         Tenure(1, "db2", b"claim", slot=slot) if is_running else Tenure(2, None, b"claim", b"", slot, slot)

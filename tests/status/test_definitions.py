@@ -8,7 +8,7 @@ from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.jobs.inventory import report_of
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.report import WorkReport, described, options_of
 from tests.setup.paper_node import paper_node
 from tests.status.evidence import ADDED, TIE, judged, node
@@ -28,8 +28,8 @@ def reported(tmp_path):
         paper.add(*shlex.split(line))
         for units in JobUnits.all():
             work = report_of(units.definition())._replace(failure="", scheduled_at=NOW - 10**6)
-        for tie in Tie.all():
-            options = described(Line.of(tie.command()).shared_options())
+        for tie in ManagedService.all():
+            options = described(SupervisorCommand.of(tie.command()).shared_options())
             definition = tie.definition()
             work = TIE._replace(members=definition.members, prefer=definition.prefer or "", options=options)
         return WorkReport.of(work.data())
@@ -109,7 +109,7 @@ def test_an_option_of_the_future_is_compared_and_stays_secret(reported):
     reported(f"{BACKUP} true")
     definition = JobUnits.of("backup").definition()
     jobs = [report_of(definition._replace(options={"pin": value})) for value in ("4711", "0815")]
-    lines = [Line(["polity"], [f"--pin={value}"], ["web.service"]) for value in ("4711", "0815")]
+    lines = [SupervisorCommand(["polity"], [f"--pin={value}"], ["web.service"]) for value in ("4711", "0815")]
     ties = [TIE._replace(options=described(line.shared_options())) for line in lines]
     for works in (jobs, ties):
         assert warnings(*works)[0].endswith(": --pin variant 1 on db1, but variant 2 on db2")

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.client.reports import cluster_time
-from polity_cli.run.slots.runs import Fate, SlotRun
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status.judge import VoterHealth
 from tests.status.evidence import ADDED, DAY, TIE, UP, judged, kinds, node
 from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, ended, held, job, service
@@ -86,8 +86,10 @@ def test_a_service_that_ends_with_0(nodes, every_s, state):
 
 
 def test_only_a_success_clears_the_failures_of_a_job():
-    facts = job(Fate.RUNNING)
-    earlier = [SlotRun(YESTERDAY, Fate.ENDED, "db1", 1, 0, SLOT_AT - DAY, code) for code in (2, 124, 0, 1)]
+    facts = job(SlotOutcome.RUNNING)
+    earlier = [
+        SlotRun(YESTERDAY, SlotOutcome.ENDED, "db1", 1, 0, SLOT_AT - DAY, code) for code in (2, 124, 0, 1)
+    ]
     work = judged([facts._replace(seats=[facts.seats[0]._replace(runs=[*facts.seats[0].runs, *earlier])])])
     (found,) = work.jobs
     assert (found.state, found.failures, found.last_success) == ("running", 2, "2026-11-23T03:00:00Z")

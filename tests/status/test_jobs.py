@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.run.slots.runs import Fate
+from polity_cli.run.slots.runs import SlotOutcome
 from tests.status.evidence import ADDED, TIE, UP, judged, kinds, node
 from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, judge, seat
 
@@ -61,7 +61,7 @@ def test_a_silent_node_may_have_the_service():
         (job(), TODAY, ["children_ended"]),
         (job(), YESTERDAY, []),
         (job(code=1), TODAY, ["failed"]),
-        (job(Fate.RUNNING), TODAY, []),
+        (job(SlotOutcome.RUNNING), TODAY, []),
     ],
 )
 def test_ended_children_show_until_the_next_run_has_ended(facts, slot, expected):

@@ -5,7 +5,7 @@ import pytest
 from polity_cli.consensus.tenure import leased_claim
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
-from polity_cli.run.slots.runs import Fate
+from polity_cli.run.slots.runs import SlotOutcome
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.judge import VoterHealth
 from polity_cli.status.work import Level, RoleFacts
@@ -69,14 +69,14 @@ def test_the_state_of_a_service(state, facts):
 
 JOBS = {
     "ended with 0": ("done", job(), NOW),
-    "running": ("running", job(Fate.RUNNING), NOW),
-    "forgotten end": ("unknown", job(Fate.UNKNOWN), NOW),
+    "running": ("running", job(SlotOutcome.RUNNING), NOW),
+    "forgotten end": ("unknown", job(SlotOutcome.UNKNOWN), NOW),
     "ended with 7": ("failed", job(code=7), NOW),
-    "recalled": ("cut_off", job(Fate.CUT_OFF), NOW),
+    "recalled": ("cut_off", job(SlotOutcome.CUT_OFF), NOW),
     "a little late": ("done", job(slot=YESTERDAY), SLOT_AT + 299),
     "five minutes late": ("missed", job(slot=YESTERDAY), SLOT_AT + 300),
-    "still running": ("running", job(Fate.RUNNING, slot=YESTERDAY), SLOT_AT - 1),
-    "running at its next time": ("overrun", job(Fate.RUNNING, slot=YESTERDAY), SLOT_AT),
+    "still running": ("running", job(SlotOutcome.RUNNING, slot=YESTERDAY), SLOT_AT - 1),
+    "running at its next time": ("overrun", job(SlotOutcome.RUNNING, slot=YESTERDAY), SLOT_AT),
     "not yet due in its zone": (
         "done",
         job(slot=YESTERDAY, use=NIGHTLY._replace(line="0 12 * * *", zone="Asia/Tokyo")),
@@ -89,8 +89,8 @@ JOBS = {
     ),
     "slots that are no times": ("done", job(slot="v7", use=RoleUse(Kind.JOB)), NOW),
     "no record, long ago": ("done", job(slot=YESTERDAY, use=None), NOW),
-    "no record, recalled": ("unknown", job(Fate.CUT_OFF, use=None), NOW),
-    "no record, killed": ("cut_off", job(Fate.CUT_OFF, use=None, reason=reasons.KILLED), NOW),
+    "no record, recalled": ("unknown", job(SlotOutcome.CUT_OFF, use=None), NOW),
+    "no record, killed": ("cut_off", job(SlotOutcome.CUT_OFF, use=None, reason=reasons.KILLED), NOW),
     "no record, ended with 7": ("failed", job(code=7, use=None), NOW),
 }
 
@@ -108,7 +108,10 @@ WARNINGS = {
     "an unknown queue": ([], service(held("db1"), waiting=None)),
     "an unfit standby": (["unfit"], service(held("db1"), unfit={"db2": "it lags"})),
     "a holder that Serf lost": (["holder_gone"], service(held("db1"), gone=", and is failed in Serf")),
-    "a job's holder that Serf lost": (["holder_gone"], job(Fate.RUNNING, gone=", and is failed in Serf")),
+    "a job's holder that Serf lost": (
+        ["holder_gone"],
+        job(SlotOutcome.RUNNING, gone=", and is failed in Serf"),
+    ),
     "an idle lock": (["idle"], service(held("db1"), use=None, idle=IdleCause.LEASE_OVER)),
     "a held lock": ([], service(held("db1"), use=None, waiting=[])),
     "a lock that failed": ([], service(*crashes(3), use=None, waiting=[])),

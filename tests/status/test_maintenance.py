@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.tenure import PAUSED, Tenure, check_role
-from polity_cli.run.slots.runs import Fate, SlotRun, with_pauses
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun, with_pauses
 from polity_cli.status.work import RoleFacts
 from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, held, job, judge, seat, service, vacated
 
@@ -56,7 +56,7 @@ def test_a_slot_in_a_pause_is_not_missed(begin_s, end_s, is_covered):
     assert problems(judge([job(slot=YESTERDAY, log=log)], NOW)) == [("error", "missed", "backup")] * (
         not is_covered
     )
-    (run,) = with_pauses([SlotRun(TODAY, Fate.MISSED)], log)
+    (run,) = with_pauses([SlotRun(TODAY, SlotOutcome.MISSED)], log)
     assert (run.is_good, run.how_it_ended) == (
         is_covered,
         "was paused: migration" if is_covered else "was missed",
@@ -70,7 +70,7 @@ def test_each_node_has_a_mark_that_lists_leave_out(node):
     assert (mark.isascii(), [*drained_in(listed)], [*roles_in(listed)]) == (True, [node], ["web"])
 
 
-@pytest.mark.parametrize(("fate", "kinds"), [(Fate.ENDED, ["failed"]), (Fate.CUT_OFF, [])])
+@pytest.mark.parametrize(("fate", "kinds"), [(SlotOutcome.ENDED, ["failed"]), (SlotOutcome.CUT_OFF, [])])
 def test_a_pause_hides_no_failure_but_its_own(fate, kinds):
     facts = job(fate, 1, reason="migration")
     pause = seat(paused(5), name="backup")._replace(runs=facts.seats[0].runs)

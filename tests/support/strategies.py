@@ -15,7 +15,7 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import CLASSIC, FAST, ID_BYTES, MAX_ROUND, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
@@ -163,7 +163,7 @@ NEWS: dict[type, SearchStrategy[m.Announce]] = {
 REPLIES: dict[type, SearchStrategy[m.Reply]] = {
     m.State: builds(m.State, ids, ids, ids_or_none, epochs, ballots, ballots, tenures, ballots, tenures),
     m.Refusal: builds(m.Refusal, ids, ids, ids_or_none, epochs, digests_or_none, small),
-    m.Beaten: builds(m.Beaten, ids, ids, ids_or_none, epochs, st.binary(max_size=8)),
+    m.BeatReply: builds(m.BeatReply, ids, ids, ids_or_none, epochs, st.binary(max_size=8)),
     m.Page: builds(m.Page, ids, ids, ids_or_none, epochs, digests_or_none, small, small, page_data),
     m.Holding: builds(m.Holding, ids, ids, ids_or_none, epochs, digests_or_none, st.booleans()),
     m.RoleList: builds(m.RoleList, ids, ids, ids_or_none, epochs, _few_roles, st.booleans(), seconds),
@@ -217,12 +217,12 @@ replies: SearchStrategy[m.Reply] = st.one_of(*REPLIES.values())
 
 
 @st.composite
-def rolls(draw: st.DrawFn, *, most: int = 8) -> Roll:
+def rolls(draw: st.DrawFn, *, most: int = 8) -> VoterSet:
     """Sorted voters with unique ids, and a quorum rule that is safe for their number."""
     chosen = sorted(draw(st.sets(ids, min_size=1, max_size=most)))
     voters = tuple(Enrolled(voter, draw(nodes)) for voter in chosen)
     rule = QuorumRule(draw(st.integers(500_000, 1_000_000)), draw(st.integers(0, len(voters))))
-    return Roll(voters, rule)
+    return VoterSet(voters, rule)
 
 
 @st.composite

@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadConfiguration, SerfUnreachable
-from polity_cli.run.lender import Lender
+from polity_cli.run.lender import RunFileService
 from polity_cli.run.run_locks import lock_run, orphans
 from polity_cli.system.stop import Stop
 from polity_cli.transport import access, direct, news
@@ -92,7 +92,7 @@ def test_an_impostor_learns_nothing_and_locks_nobody_out(
 
 def test_a_lent_lock_outlasts_the_agent(serf, address, tmp_path):
     place = str(tmp_path / "n1"), "polity", "n1"
-    with agents(serf, tmp_path, "n1", lender=Lender(*place)):
+    with agents(serf, tmp_path, "n1", lender=RunFileService(*place)):
         lock = lock_run("/dev/null/none", *place[1:], "job", agent=place[0], lender=RunFiles(address))
     assert not os.get_inheritable(lock.fd)
     lock.write("job", 7)

@@ -13,7 +13,7 @@ from polity_cli.system import interfaces
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import address_keeper
 from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_within
-from polity_cli.units.members.addresses import Address, Cards, NoCard, addresses_of
+from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInterface, addresses_of
 from polity_cli.units.setup import address_conflicts
 from tests.hosts.hosts import wait_for
 from tests.hosts.machine import obstacle
@@ -36,7 +36,7 @@ def ip(words):
 
 
 def keep(keeper, lifetime_s=600, *, may_add=True):
-    with suppress(NoCard):
+    with suppress(NoInterface):
         keeper.keep(lifetime_s, may_add=may_add)
     wait_for(lambda: keeper.is_kept, 30, "the thread")
 
@@ -66,7 +66,7 @@ def a_pulled_cable():
     wait_for(lambda: interfaces.is_unplugged("eth0"), 30, "the link to go")
     ip("address del 10.0.0.100/32 dev eth0")
     keep(keeper)
-    with pytest.raises(NoCard, match="has no link"):
+    with pytest.raises(NoInterface, match="has no link"):
         keeper.keep(600, may_add=True)
     ip("-n other link set eth1 up")
     wait_for(keeper.presence, 30, "the address to return")
@@ -112,14 +112,14 @@ def a_subnet_that_others_join():
     card = socket.if_nametoindex("eth0")
     interfaces.assign(interfaces.as_floating(first.with_prefix), card, 600)  # as 0.2.0 did
     for address in (first, second):
-        Cards([address]).set(address, card, 600)
+        NetworkInterfaces([address]).set(address, card, 600)
     assert "/32" not in ip("-4 address")
     first.remove()
     assert second.present()
 
     ip("address add 203.0.113.12/29 dev eth0")
     ip("route add default via 203.0.113.9")
-    Cards([second]).set(second, card, 600)
+    NetworkInterfaces([second]).set(second, card, 600)
     assert "src 203.0.113.12" in ip("route get 192.0.2.1")
     assert "src 203.0.113.12" in ip("route get 203.0.113.9")
     second.remove()

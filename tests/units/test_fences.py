@@ -8,15 +8,15 @@ from polity_cli.errors import Unfit
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import apply
 from polity_cli.units.definition import Definition
-from polity_cli.units.fences.interface import Cover
+from polity_cli.units.fences.interface import FenceTiming
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.fences.watchdog import UNIT, Watchdog, WatchdogFence
 from polity_cli.units.guards import layout
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.fence import Fence
 from tests.setup.paper_node import paper_node
 
-TIE = Tie.of("web")
+TIE = ManagedService.of("web")
 ROLE = Bounds.of_lease(10)
 
 
@@ -36,7 +36,7 @@ def test_a_claim_ends_so_early_that_the_reset_precedes_the_end_of_the_lock():
     fence = WatchdogFence(watchdog)
     assert fence.armed_timeout_s() == 0
     lock = fence.lock_bounds(ROLE, 5)
-    fence.arm(Cover(100, lock, 5))
+    fence.arm(FenceTiming(100, lock, 5))
     (watchdog.claim,) = watchdog.arm.call_args.args
     assert 100 + lock.grace_s <= watchdog.claim.until_s < 100 + lock.lease_s - 2 * 5
     assert fence.armed_timeout_s() == 5
@@ -45,7 +45,7 @@ def test_a_claim_ends_so_early_that_the_reset_precedes_the_end_of_the_lock():
 def test_a_stop_without_a_claim_arms_nothing():
     watchdog = Mock(Watchdog)
     fence = WatchdogFence(watchdog)
-    fence.extend(Cover(100, ROLE, 0))
+    fence.extend(FenceTiming(100, ROLE, 0))
     assert (fence.lock_bounds(ROLE, 0), watchdog.mock_calls) == (ROLE, [])
 
 
@@ -56,5 +56,5 @@ def test_the_last_tie_removes_the_unit_of_its_fence(tmp_path):
         assert f"Wants={UNIT}\nAfter={UNIT}\n" in (node.folder / TIE.supervisor).read_text()
         apply(layout.plan(TIE, {}))
         assert (node.folder / UNIT).exists()
-        apply(layout.plan(Tie.of("db"), {}))
+        apply(layout.plan(ManagedService.of("db"), {}))
         assert not (node.folder / UNIT).exists()

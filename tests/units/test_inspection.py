@@ -9,9 +9,9 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout, repair, unit_texts
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.mount import is_mounted_with_all
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
-TIE = Tie.of("web")
+TIE = ManagedService.of("web")
 
 
 @pytest.mark.parametrize(("shown", "is_lifted"), [("", False), ("30s", True), ("infinity", True)])
@@ -65,14 +65,14 @@ def test_layers_are_found_down_to_a_replicated_device(tmp_path, monkeypatch):
 
 
 def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch):
-    other = Tie.of("other")
+    other = ManagedService.of("other")
     command = ["polity", "service", "supervise", "--lease=10", "--", "web.service"]
     (tmp_path / "edited").write_text("[Unit]")
     (tmp_path / "foreign").write_text(other.condition)
     planned = FileChanges({"missing": "new", "edited": "new", "foreign": "new"}, ["surplus"])
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Tie, "all", lambda: [TIE, other])
-    monkeypatch.setattr(Tie, "command", lambda _: list(command))
+    monkeypatch.setattr(ManagedService, "all", lambda: [TIE, other])
+    monkeypatch.setattr(ManagedService, "command", lambda _: list(command))
     monkeypatch.setattr(layout, "wanted_files", lambda *_: planned.written)
     monkeypatch.setattr(layout, "plan", lambda *_: planned)
     own = repair.Repair(TIE)

@@ -14,7 +14,7 @@ from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import command_line, words_of
 from polity_cli.units.fences.watchdog import fed_for_s, fenced_bounds
 from polity_cli.units.members.addresses import Address
-from polity_cli.units.members.containers import Container, ContainerWatch, Sighting
+from polity_cli.units.members.containers import Container, ContainerState, ContainerWatch
 from polity_cli.units.members.mounts import is_of_the_system
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.members.stop_commands import debt_of
@@ -163,7 +163,7 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
     monkeypatch.setattr("polity_cli.system.systemd.run", lambda *_: "exited")
     monkeypatch.setattr("polity_cli.system.systemd.show", lambda *_: [state])
     state = defaultdict(str, ActiveState="active", SubState="exited", ExecStart=command(line))
-    assert ContainerWatch().sight(state) is (Sighting.ENDED if is_watched else Sighting.NONE)
+    assert ContainerWatch().sight(state) is (ContainerState.ENDED if is_watched else ContainerState.NONE)
 
 
 def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):

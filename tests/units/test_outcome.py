@@ -12,7 +12,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.setup import outcome
 from polity_cli.units.setup.supervisor_state import SupervisorState
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 STARTING = Record(Mode.RUNNING, phase="starting", why_not_up="web.service is activating")
 UP = Record(Mode.RUNNING, phase="up", up_since_s=inf)
@@ -25,11 +25,11 @@ DELAYED = STANDBY._replace(failure="an earlier failure", failed_s=1.0, awaits_re
 @pytest.fixture
 def wait(monkeypatch):
     def wait(records, timeout_s):
-        states = [SupervisorState(True, record, Line.of([])) for record in records]
+        states = [SupervisorState(True, record, SupervisorCommand.of([])) for record in records]
         monkeypatch.setattr(outcome, "look_at", Mock(side_effect=states))
         monkeypatch.setattr(outcome, "_POLL_S", 0)
         definition = Definition("web", ("web.service",))
-        return outcome.OutcomeWatcher(Tie.of("web"), definition, "db1", timeout_s, Stop()).wait()
+        return outcome.OutcomeWatcher(ManagedService.of("web"), definition, "db1", timeout_s, Stop()).wait()
 
     return wait
 

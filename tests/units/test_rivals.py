@@ -6,7 +6,7 @@ from polity_cli.errors import BadInput
 from polity_cli.status.judge_ties import judge_ties
 from polity_cli.units.setup import rivals
 from polity_cli.wire.report import NodeReport, WorkReport
-from polity_cli.wire.ties import Disk, Effect, Findings, Flaw, ties_by_role
+from polity_cli.wire.ties import Disk, Effect, Findings, ServiceProblem, ties_by_role
 
 
 def tie(role, *members, fence="manual"):
@@ -98,7 +98,7 @@ def test_a_job_and_a_service_with_one_role():
 
 def test_each_flaw_shows_once_even_with_an_unknown_effect():
     def flawed(effect):
-        return Findings((Flaw(effect, "a is masked", "unmask it"),)).added_to(tie("db"))
+        return Findings((ServiceProblem(effect, "a is masked", "unmask it"),)).added_to(tie("db"))
 
     assert shown(flawed(Effect.UNGUARDED)) == "error:unguarded"
     assert shown(flawed(Effect.UNFIT)) == shown(flawed("new")) == "warning:flawed_tie"

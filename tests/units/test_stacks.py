@@ -17,10 +17,10 @@ from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.members import UNCHECKED, Members
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stacks import LABEL
 from polity_cli.units.members.stop_commands import debt_of
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.ties import Effect
 
 SHOP = "shop.service"
@@ -96,7 +96,7 @@ def docker(monkeypatch, tmp_path):
 
 @pytest.fixture
 def members():
-    return Members(Tie.of("shop"), ALONE)
+    return Members(ManagedService.of("shop"), ALONE)
 
 
 @pytest.mark.parametrize(
@@ -236,7 +236,7 @@ def test_a_clean_exit_is_a_crash_after_a_signal_or_of_the_last_container(docker,
 def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatch):
     monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 600)
     docker.put("web")
-    assert members.sight(SHOP, unit(Type="simple")) == Sight()
+    assert members.sight(SHOP, unit(Type="simple")) == ResourceObservation()
     docker.containers.clear()
     docker.leave_trace()
     assert members.sight(SHOP, unit()).doubt
@@ -291,7 +291,7 @@ def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
 @pytest.mark.parametrize("line", ["docker compose up", "docker run --name web image"])
 def test_an_engine_that_is_a_member_answers_by_its_processes(docker, monkeypatch, tmp_path, line):
     docker.is_down = True
-    members = Members(Tie.of("shop"), WITH_ENGINE)
+    members = Members(ManagedService.of("shop"), WITH_ENGINE)
     assert not members.presence(SHOP, STOPPED | {"ExecStart": command(line)})
     container = "a" * 64
     (tmp_path / container).touch()
@@ -312,8 +312,10 @@ def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(members):
 
 
 def test_a_supervisor_does_not_wait_for_its_own_member():
-    assert f"After={DOCKER}" in unit_texts._supervisor_order(Tie.of("shop"), ALONE, [unit()])
-    assert f"After={DOCKER}" not in unit_texts._supervisor_order(Tie.of("shop"), WITH_ENGINE, [unit()])
+    assert f"After={DOCKER}" in unit_texts._supervisor_order(ManagedService.of("shop"), ALONE, [unit()])
+    assert f"After={DOCKER}" not in unit_texts._supervisor_order(
+        ManagedService.of("shop"), WITH_ENGINE, [unit()]
+    )
 
 
 @pytest.mark.parametrize("units", [(SHOP, DOCKER), (DOCKER, "srv.mount", SHOP)])

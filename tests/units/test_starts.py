@@ -6,8 +6,8 @@ import pytest
 
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import Duty, MemberFacts, Start, StopFacts
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.duty import MemberFacts, ResourceGoal, Start, StopFacts
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
 
 
@@ -21,11 +21,11 @@ def unit(name, active="inactive", tried_s=0, **more):
 def look_at(named, followers=()):
     definition = Definition("db", tuple(state["Id"] for state in named))
     states = {state["Id"]: state for state in [*named, *followers]}
-    return UnitSnapshot(definition, states, dict.fromkeys(states, Sight()), {}, {}, ())
+    return UnitSnapshot(definition, states, dict.fromkeys(states, ResourceObservation()), {}, {}, ())
 
 
 def step_after(progress, snapshot, now_s):
-    facts = MemberFacts(Duty.RUN, now_s, snapshot, None, StopFacts(), True, False, True, "", {}, {})
+    facts = MemberFacts(ResourceGoal.RUN, now_s, snapshot, None, StopFacts(), True, False, True, "", {}, {})
     return starts.next_step(progress, snapshot, facts)
 
 

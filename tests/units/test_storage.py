@@ -15,7 +15,7 @@ from polity_cli.units.setup import disk_fence
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.shared import SharedDisks
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.report import NodeReport, WorkReport
 from polity_cli.wire.ties import Effect
 from tests.simulator.scsi import LioTarget, Target
@@ -54,7 +54,7 @@ def block_devices(tmp_path, monkeypatch):
     monkeypatch.setattr(devices, "program", lambda name, package: name)
     monkeypatch.setattr(systemd, "run", lambda *words, **_: answers.get(words[-1], ""))
     monkeypatch.setattr(disks, "source_of", {"srv.mount": "/dev/sda2", "mail.mount": "/dev/sda1"}.get)
-    monkeypatch.setattr(Tie, "all", list)
+    monkeypatch.setattr(ManagedService, "all", list)
 
 
 def _below(source, *layers):
@@ -95,7 +95,9 @@ def test_a_disk_with_the_system_or_another_role_is_refused(monkeypatch):
     )
     with pytest.raises(BadInput, match="/ is on /dev/sda too"):
         SharedDisks(DB).admit("a")
-    monkeypatch.setattr(Tie, "all", lambda: [Mock(definition=lambda: Definition("mail", ("mail.mount",)))])
+    monkeypatch.setattr(
+        ManagedService, "all", lambda: [Mock(definition=lambda: Definition("mail", ("mail.mount",)))]
+    )
     with pytest.raises(BadInput, match="the role mail is on"):
         SharedDisks(DB).admit("a")
 
@@ -113,7 +115,7 @@ class _Site:
     def __init__(self, patch, kind=Target, **options):
         self.target = kind("ab", **options)
         self.target.attach(patch, lambda *words: self.target.run(self.node, *words))
-        patch.setattr(Tie, "all", list)
+        patch.setattr(ManagedService, "all", list)
         self.take("a", 1)
 
     def on(self, node, definition=DB):

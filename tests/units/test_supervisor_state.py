@@ -17,10 +17,10 @@ from polity_cli.units.setup import supervisor_state
 from polity_cli.units.setup.supervisor_state import SupervisorState, look_at, state_of
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
-TIE = Tie.of("web.service")
-LINE = Line(["polity"], ["--role=web"], ["web.service"])
+TIE = ManagedService.of("web.service")
+LINE = SupervisorCommand(["polity"], ["--role=web"], ["web.service"])
 RUNS = "runs web.service for web (term 3)"
 BLOCKED = Record(Mode.BLOCKED, "any words", left="srv.mount is busy")
 
@@ -30,8 +30,8 @@ def unit(monkeypatch, tmp_path):
     """What systemd shows of the supervisor."""
     shown = {"ActiveState": "active", "SubState": "running", "StatusText": "", "MainPID": "self"}
     (tmp_path / "web").mkdir()
-    monkeypatch.setattr(Tie, "runtime_folder", str(tmp_path / "web"))
-    monkeypatch.setattr(Tie, "command", lambda tie: LINE.command)
+    monkeypatch.setattr(ManagedService, "runtime_folder", str(tmp_path / "web"))
+    monkeypatch.setattr(ManagedService, "command", lambda tie: LINE.command)
     monkeypatch.setattr(systemd, "show", lambda names, properties: [shown])
     return shown
 
@@ -49,7 +49,7 @@ def test_any_user_gets_the_record_while_an_order_is_pending(unit):
     end = supervisor()
     end.start(print)
     end.publish(Record(Mode.STOPPING))
-    order = run_in_thread("order", lambda: control.order(TIE, control.Verb.LET_GO, Deadline(30)))
+    order = run_in_thread("order", lambda: control.order(TIE, control.ControlCommand.LET_GO, Deadline(30)))
     wait_for(lambda: end.orders.pending, 10, "the order")
     end.publish(BLOCKED)
     assert state_of(TIE) == SupervisorState(True, BLOCKED, LINE, takes_orders=True)

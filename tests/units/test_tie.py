@@ -11,7 +11,7 @@ from polity_cli.system import systemd
 from polity_cli.system.unit_files import command_line
 from polity_cli.units.guards.inspection import check_systemd
 from polity_cli.units.members import cgroup
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 
 @pytest.mark.parametrize(
@@ -29,11 +29,15 @@ from polity_cli.units.tie import Tie
 )
 def test_a_name_that_cannot_be_tied_is_refused(name: str, complaint: str) -> None:
     with pytest.raises(BadInput, match=complaint):
-        Tie.of(name)
+        ManagedService.of(name)
 
 
 def test_a_dot_in_a_name_is_no_type() -> None:
-    assert Tie.of("php8.2-fpm") == Tie.of("php8.2-fpm.service") == Tie("php8.2-fpm.service")
+    assert (
+        ManagedService.of("php8.2-fpm")
+        == ManagedService.of("php8.2-fpm.service")
+        == ManagedService("php8.2-fpm.service")
+    )
 
 
 def test_no_word_of_a_command_can_start_another_line_or_command() -> None:
@@ -58,5 +62,5 @@ def test_it_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_a_mount_point_gets_the_name_of_its_unit(path: str, word: str) -> None:
     with pytest.raises(BadInput) as caught:
-        Tie.of(path)
+        ManagedService.of(path)
     assert str(caught.value.hint).endswith(f" {word}")

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from tests.setup.paper_node import paper_node
 
 
@@ -20,7 +20,7 @@ def add(node, *lines):
 
 
 def ties():
-    return {tie.stem: (tie.definition().role, *tie.definition().members) for tie in Tie.all()}
+    return {tie.stem: (tie.definition().role, *tie.definition().members) for tie in ManagedService.all()}
 
 
 def removal(node, name):

@@ -7,14 +7,14 @@ from unittest.mock import Mock
 from polity_cli.run.job import Job
 from polity_cli.run.reporter import Reporter
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.tie_run import TieRun
+from polity_cli.units.supervisor.tie_run import ServiceRun
 
 
 def test_a_node_that_wins_a_seat_at_once_has_no_news_of_a_wait(simulated, caplog):
     caplog.set_level(INFO, "polity")
     job = Job("web", ("true",), seats=2, wait=True)
     client = simulated(3).client("n1")
-    run = TieRun(Mock(job=job, client=client, load_settings=None), Reporter(client, job), Mock())
+    run = ServiceRun(Mock(job=job, client=client, load_settings=None), Reporter(client, job), Mock())
     with closing(run.acquire(Stop()).lock):
         assert "the quorum may be lost" in caplog.text
         assert run.news == ""

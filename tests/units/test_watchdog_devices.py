@@ -33,7 +33,7 @@ def machine(tmp_path, monkeypatch):
 
 
 def chosen():
-    chooser = watchdog_owner.Chooser()
+    chooser = watchdog_owner.WatchdogSelector()
     chooser.look()
     return chooser.open().candidate.identity
 
@@ -47,7 +47,7 @@ def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(
         watchdog.check_trusted()
 
     machine("class/watchdog/watchdog1", identity="i6300ESB timer", nowayout=0)
-    assert watchdog_owner.Chooser().open().candidate.identity == "iTCO_wdt", "it may still be armed"
+    assert watchdog_owner.WatchdogSelector().open().candidate.identity == "iTCO_wdt", "it may still be armed"
     assert chosen() == "i6300ESB timer"
     assert "polity service reload" in next(watchdog.flaws()).hint
     watchdog.check_trusted()

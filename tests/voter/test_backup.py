@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.errors import LedgerError
@@ -19,7 +19,7 @@ from polity_cli.wire import electorate_codec
 from tests.support.ledgers import Child, open_ledger, promise, refused
 
 RECORD = electorate_codec.encode_record(
-    Electorate(b"polity-1", 1, (Roll((Enrolled(b"voter--1", "n1"),), QuorumRule(500_000, 1)),))
+    Electorate(b"polity-1", 1, (VoterSet((Enrolled(b"voter--1", "n1"),), QuorumRule(500_000, 1)),))
 )
 
 

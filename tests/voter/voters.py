@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import serial_entry
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
@@ -24,7 +24,7 @@ def record(*, polity=POLITY, epoch=1, size=12, me=None):
     if me is not None:
         ids[0] = me
     voters = tuple(Enrolled(voter, f"node-{voter.hex()}".ljust(128, "x")) for voter in sorted(ids))
-    return electorate_codec.encode_record(Electorate(polity, epoch, (Roll(voters, SimpleMajority),)))
+    return electorate_codec.encode_record(Electorate(polity, epoch, (VoterSet(voters, SimpleMajority),)))
 
 
 def offers(data, *, chosen=False):
@@ -90,7 +90,7 @@ BIG_RECORD = electorate_codec.encode_record(
     Electorate(
         POLITY,
         1,
-        (Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(12)), SimpleMajority),),
+        (VoterSet(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(12)), SimpleMajority),),
     )
 )
 PAGES = electorate_codec.pages(BIG_RECORD)

@@ -9,7 +9,7 @@ import msgpack
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, MAX_ROUND, Ballot
-from polity_cli.consensus.electorate import Enrolled, Roll
+from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
@@ -53,7 +53,7 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.ListLeases: m.ListLeases(ID, ID, EPOCH),
     m.RenewMany: m.RenewMany(ID, ID, EPOCH, (LEASE,) * 2),
     m.Beat: m.Beat(ID, ID, EPOCH, (LEASE,) * 2),
-    m.Beaten: m.Beaten(ID, ID, ID, EPOCH, b"\1" * m.MOST_BEATEN, m.MAX_SERIAL),
+    m.BeatReply: m.BeatReply(ID, ID, ID, EPOCH, b"\1" * m.MOST_BEATEN, m.MAX_SERIAL),
     m.LeaseList: m.LeaseList(ID, ID, ID, EPOCH, (LEASE,) * 2, m.MAX_SERIAL),
     m.AskQueue: m.AskQueue(ID, ID, ROLE),
     m.AskExcerpt: m.AskExcerpt(ID, ID, ROLE, Place(NODE, 100, MAX_TERM, 10**6)),
@@ -118,8 +118,8 @@ def only_garbled(data: bytes) -> bool:
     return refused == len(decoders)
 
 
-def roll(size: int, *, names: int = 1, rule: QuorumRule = SIMPLE) -> Roll:
-    return Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:03d}" * names) for i in range(size)), rule)
+def roll(size: int, *, names: int = 1, rule: QuorumRule = SIMPLE) -> VoterSet:
+    return VoterSet(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:03d}" * names) for i in range(size)), rule)
 
 
 def packed(*fields: object) -> bytes:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.wire import codec, electorate_codec
 from tests.support import strategies as some
@@ -24,16 +24,16 @@ from tests.wire.samples import (
 )
 
 
-def named_in_full(size: int) -> Roll:
+def named_in_full(size: int) -> VoterSet:
     """Voters whose nodes have names of 128 bytes."""
-    return Roll(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(size)), SIMPLE)
+    return VoterSet(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(size)), SIMPLE)
 
 
 @given(some.records())
 def test_a_decoded_record_is_the_encoded_one(record: Electorate) -> None:
     back = electorate_codec.decode_record(electorate_codec.encode_record(record))
     assert back == record
-    assert all(type(roll) is Roll and type(roll.rule) is QuorumRule for roll in back.rolls)
+    assert all(type(roll) is VoterSet and type(roll.rule) is QuorumRule for roll in back.rolls)
     assert all(type(e) is Enrolled for e in back.voters)
 
 
@@ -85,14 +85,14 @@ def test_a_small_record_is_one_page_and_no_record_none() -> None:
     [
         (Electorate(ID, 1, (roll(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 voters"),
         (Electorate(ID, 1, (roll(0),)), "1 to 255 voters"),
-        (Electorate(ID, 1, (Roll(roll(3).voters[::-1], SIMPLE),)), "in order"),
-        (Electorate(ID, 1, (Roll(roll(3).voters + roll(3).voters, SIMPLE),)), "each once"),
+        (Electorate(ID, 1, (VoterSet(roll(3).voters[::-1], SIMPLE),)), "in order"),
+        (Electorate(ID, 1, (VoterSet(roll(3).voters + roll(3).voters, SIMPLE),)), "each once"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(300_000, 1)),)), "unsafe"),
         (Electorate(ID, 1, (roll(2),)), "never give"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(500_000, 300)),)), "0 to 255"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(1_000_001, 3)),)), "0 to 1000000"),
         (Electorate(ID, 1, (roll(3, names=43),)), "1 to 128 bytes"),
-        (Electorate(ID, 1, (Roll((Enrolled(ID, ""),), QuorumRule(500_000, 1)),)), "1 to 128 bytes"),
+        (Electorate(ID, 1, (VoterSet((Enrolled(ID, ""),), QuorumRule(500_000, 1)),)), "1 to 128 bytes"),
         (Electorate(ID, 0, (roll(3),)), "begin with 1"),
         (Electorate(ID, 2, (roll(3),)), "only even ones are joint"),
         (Electorate(ID, 3, (roll(3), roll(4))), "only even ones are joint"),

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.wire import codec, electorate_codec
 from polity_cli.wire.electorate_delta import apply, delta_of
@@ -35,10 +35,12 @@ def test_a_delta_restores_any_record_from_any_other(base: Electorate, record: El
         assert electorate_codec.decode_record(apply(old, made)) == record
 
 
-def voters(*numbers: int) -> Roll:
+def voters(*numbers: int) -> VoterSet:
     """With the longest possible names."""
     ids = [number.to_bytes(8, "big") for number in numbers]
-    return Roll(tuple(Enrolled(each, f"node-{each.hex()}".ljust(128, "x")) for each in ids), SimpleMajority)
+    return VoterSet(
+        tuple(Enrolled(each, f"node-{each.hex()}".ljust(128, "x")) for each in ids), SimpleMajority
+    )
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Describes electorates in the text that `polity found`, `elect` and `voters` print."""
 
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 
 
 def counted(count: int, noun: str) -> str:
@@ -8,7 +8,7 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def size_of(roll: Roll, answering: int | None = None) -> str:
+def size_of(roll: VoterSet, answering: int | None = None) -> str:
     """Describe a roll: the number of voters, the quorum, and how many voters may fail.
 
     `answering` voters answer and can write now. Without it, the text is about the roll at its best.

@@ -30,7 +30,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_blocked_hook, explain_stopped_agent
 from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.maintenance.patience import Patience
+from polity_cli.maintenance.patience import RetryLoop
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S, hung_disk
@@ -107,7 +107,7 @@ class Invocation:
         self.interruption.defer_signals()
         return session
 
-    def patience(self) -> Patience:
+    def patience(self) -> RetryLoop:
         """For work that waits for other nodes. It says what it waits for, in a log too."""
         self.connect()
         self.close()
@@ -122,7 +122,7 @@ class Invocation:
 
         watch = progress if self.options.verbose else lambda event: None
         open_session = partial(client.session, self.interruption, watch=watch)
-        return Patience(open_session, self.deadline, self.interruption, report, retry=self.options.wait)
+        return RetryLoop(open_session, self.deadline, self.interruption, report, retry=self.options.wait)
 
     def open_ledger(self) -> tuple[str, Ledger]:
         """Return this node's name and ledger, for --cached.

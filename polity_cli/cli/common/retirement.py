@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.options import Location
-from polity_cli.client.retirement import Retirement, retire_if_last
+from polity_cli.client.retirement import RoleRemoval, retire_if_last
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError
 
@@ -16,7 +16,7 @@ def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tup
         invocation.settings = Location(*map(options.get, Location._fields)).settings()
         found = retire_if_last(invocation.connect(), role, int(options.get("max", 1)), invocation.deadline)
     except PolityError as error:  # the removal itself needs no cluster
-        found = Retirement(obstacle=str(error))
+        found = RoleRemoval(obstacle=str(error))
     if found.is_retired:
         return True, f"No other node has {role}, so the role is retired."
     if found.nodes:

@@ -20,7 +20,7 @@ from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.report import WorkReport
 
 _SHOWN_TIMES = 3
@@ -36,7 +36,7 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
         return _for_cron(job, invocation.settings, dry_run=dry_run)
     if not dry_run:
         install.check_root()
-    tied = {tie.definition().role for tie in Tie.all()}
+    tied = {tie.definition().role for tie in ManagedService.all()}
     admission.check_node(job, invocation.settings, tied, _warn)
     others = _ask_cluster(invocation, job, tied)
     with nullcontext() if dry_run else install.changing(JobUnits.of(job.role)):

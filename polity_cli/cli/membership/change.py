@@ -9,11 +9,11 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.electorate_text import counted, size_of
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
-from polity_cli.consensus.electorate import Electorate, Roll
-from polity_cli.consensus.enrolment import Wish
+from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import nodes_that_left
-from polity_cli.membership.voters import RollPlan, VoterList
+from polity_cli.membership.voters import VoterList, VoterSetPlan
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -102,7 +102,7 @@ def rule(
         raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
     with open_invocation("voters rule", options) as invocation:
         status = _ask_voters(invocation)
-        wish = Wish(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
+        wish = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
         return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
@@ -132,7 +132,9 @@ def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> Vot
     )
 
 
-def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool, may_block: bool) -> Answer:
+def _change(
+    invocation: Invocation, wish: VoterChange, status: VoterList, dry_run: bool, may_block: bool
+) -> Answer:
     """Change the electorate, or with `dry_run` only describe the change."""
     plan = voters.plan(wish, status)
     if dry_run:
@@ -157,9 +159,9 @@ def _change(invocation: Invocation, wish: Wish, status: VoterList, dry_run: bool
 
 
 def _data(
-    outcome: str, plan: RollPlan, electorate: Electorate, carried: tuple[str, ...], seconds: float
+    outcome: str, plan: VoterSetPlan, electorate: Electorate, carried: tuple[str, ...], seconds: float
 ) -> dict[str, object]:
-    def size(roll: Roll, answering: int) -> dict[str, int]:
+    def size(roll: VoterSet, answering: int) -> dict[str, int]:
         return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answering}
 
     return {
@@ -176,7 +178,7 @@ def _data(
     }
 
 
-def _describe_plan(plan: RollPlan) -> str:
+def _describe_plan(plan: VoterSetPlan) -> str:
     lines = [
         f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
         f"then: {size_of(plan.target, plan.answer_after)}",
@@ -191,7 +193,9 @@ def _describe_plan(plan: RollPlan) -> str:
     return "\n".join(lines)
 
 
-def _describe_change(electorate: Electorate, plan: RollPlan, outcome: str, carried: tuple[str, ...]) -> str:
+def _describe_change(
+    electorate: Electorate, plan: VoterSetPlan, outcome: str, carried: tuple[str, ...]
+) -> str:
     names = ", ".join(e.node for e in electorate.voters)
     done = "nothing to do"
     if outcome == "changed":

@@ -14,7 +14,7 @@ from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 
 @click.command(
@@ -90,7 +90,7 @@ def found(
             "hint": advice(electorate),
             "seconds": invocation.seconds(),
         }
-        if is_new and Tie.all():
+        if is_new and ManagedService.all():
             terminal.say(f"warning: {LOST_LOCKS}")
         return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
 

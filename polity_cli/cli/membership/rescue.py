@@ -12,7 +12,7 @@ from polity_cli.consensus.rescue import TERM_JUMP
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput
 from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.rescue import LedgerContent, Remembered, Rescued
+from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
 
 _FLAG = "--i-know-that-decisions-may-be-lost"
 
@@ -140,7 +140,7 @@ def _rescued(done: Rescued) -> Answer:
     return Answer(data, "\n".join(lines), note=note)
 
 
-def _table(rows: list[tuple[Remembered, str]]) -> list[str]:
+def _table(rows: list[tuple[LatestTenure, str]]) -> list[str]:
     """Return a line for each role, which ends with the details that `rows` gives for the role."""
     width = max((len(printable(row.role)) for row, _ in rows), default=0)
     return [

@@ -20,7 +20,7 @@ from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import error_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.maintenance.patience import TIMEOUT_S, Patience
+from polity_cli.maintenance.patience import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import (
     Transfer,
     TransferRequest,
@@ -122,7 +122,7 @@ def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool)
     return f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
 
 
-def _patience(invocation: Invocation) -> Patience:
+def _patience(invocation: Invocation) -> RetryLoop:
     """Return the retry loop for a wait, which has a longer default time limit than the transfer itself."""
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)

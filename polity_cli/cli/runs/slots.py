@@ -15,7 +15,7 @@ from polity_cli.errors import RoleUnfilled, SlotFailed
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.runs import (
     SHARED_ROLE_HINT,
-    Fate,
+    SlotOutcome,
     SlotRun,
     due_slots,
     read_runs,
@@ -79,7 +79,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
         runs = with_missed(runs, due, line)
         listed = list(dict.fromkeys(run.slot for run in runs))[:count]
         runs = [run for run in runs if run.slot in listed]
-        if any(run.fate is Fate.MISSED for run in runs):
+        if any(run.fate is SlotOutcome.MISSED for run in runs):
             limit = _TENURES_PER_SLOT * len(runs)
             log = invocation.with_retries(
                 lambda: session.tenures(role, limit=limit, deadline=invocation.deadline)
@@ -101,7 +101,7 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
         return Answer(data, error=RoleUnfilled(f"no command has begun for a slot of {role}", hint=hint))
     error = None
     if not runs[0].is_good:
-        hint = SHARED_ROLE_HINT if runs[0].fate is Fate.MISSED and runs[0].reason else ""
+        hint = SHARED_ROLE_HINT if runs[0].fate is SlotOutcome.MISSED and runs[0].reason else ""
         error = SlotFailed(
             f"{_attempt(runs[0], 'for ')}the slot {runs[0].slot} of {role} {runs[0].how_it_ended}", hint=hint
         )

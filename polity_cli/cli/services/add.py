@@ -47,10 +47,10 @@ from polity_cli.units.setup import (
 )
 from polity_cli.units.setup.outcome import AddOutcome, OutcomeWatcher
 from polity_cli.units.setup.pause_risk import advice_on_pauses
-from polity_cli.units.setup.plan import TiePlan, Way, plan_for
+from polity_cli.units.setup.plan import ApplyMethod, ServicePlan, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
-from polity_cli.units.tie import Line, Tie, unit_named
+from polity_cli.units.tie import ManagedService, SupervisorCommand, unit_named
 from polity_cli.wire.fence import Fence
 
 _VARIABLES = Location(
@@ -147,7 +147,9 @@ def _carry_out(
     with nullcontext() if dry_run else layout.changing():
         tie, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
         job = job._replace(role=definition.role)
-        line = Line.for_add(own_program(), job, definition, lasting_location(invocation.options.location))
+        line = SupervisorCommand.for_add(
+            own_program(), job, definition, lasting_location(invocation.options.location)
+        )
         _warn(definition, states, line.options)
         for warning in environment_warnings(invocation.settings, "the service"):
             terminal.say(f"warning: {warning}")
@@ -166,7 +168,7 @@ def _carry_out(
             "role": job.role,
             "files": changes.paths,
             "interrupts": plan.interrupts,
-            "adopts": plan.way is Way.ADOPT,
+            "adopts": plan.way is ApplyMethod.ADOPT,
             "holds": plan.holds,
         }
         note = "\n".join(stop_times(tie, definition, job.bounds, states))
@@ -184,7 +186,7 @@ def _carry_out(
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
             rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
-    if plan.way is Way.ADOPT and outcome is AddOutcome.STANDING_BY:
+    if plan.way is ApplyMethod.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
         terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
@@ -198,14 +200,18 @@ def _carry_out(
 
 
 def _install(
-    tie: Tie, line: Line, definition: Definition, files: FileChanges, plan: TiePlan
+    tie: ManagedService,
+    line: SupervisorCommand,
+    definition: Definition,
+    files: FileChanges,
+    plan: ServicePlan,
 ) -> PendingChange | None:
     """Put the definition in force, and release what only the previous one used.
 
     Returns the change, if the supervisor may still roll it back. Raises PolityError.
     """
     before = tie.definition()
-    former_line = Line.of(tie.command())
+    former_line = SupervisorCommand.of(tie.command())
     change = rollback.prepare(tie, line, plan)
     if change is None:
         pending_change.delete(tie)
@@ -232,7 +238,7 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
 
 
 def _checked_session(
-    invocation: Invocation, tie: Tie, definition: Definition, *, is_optional: bool
+    invocation: Invocation, tie: ManagedService, definition: Definition, *, is_optional: bool
 ) -> Session | None:
     """Ask the other nodes about this line. A dry run also works without them, and then gets None."""
     try:
@@ -249,21 +255,21 @@ def _checked_session(
     return session
 
 
-def _effects(plan: TiePlan, tie: Tie, definition: Definition, will: str) -> list[str]:
+def _effects(plan: ServicePlan, tie: ManagedService, definition: Definition, will: str) -> list[str]:
     """Say what the plan does to running work."""
     running = ", ".join(plan.running)
-    if plan.way is Way.KEEP:
+    if plan.way is ApplyMethod.KEEP:
         return []
-    if plan.way is Way.ADOPT:
+    if plan.way is ApplyMethod.ADOPT:
         return [f"{will} adopt {running} without a restart"]
-    if plan.way is Way.RELOAD and plan.holds:
+    if plan.way is ApplyMethod.RELOAD and plan.holds:
         if plan.cause:
             return [f"{will} restart {definition.text}, because {plan.cause}"]
         return [f"{will} change the line without a restart"]
     lines = []
     if running:
         lines.append(f"{will} stop {running} on this node, because {plan.cause or 'it only stands by'}")
-    if plan.way is Way.START:
+    if plan.way is ApplyMethod.START:
         lines.append(f"{will} enable and start {tie.supervisor}")
     elif plan.cause and not plan.holds:
         lines.append(

@@ -11,7 +11,7 @@ from polity_cli.cli.common.options import Location
 from polity_cli.client.client import Client
 from polity_cli.units.storage.mirror import handler
 from polity_cli.units.storage.mirror.handler import Note
-from polity_cli.units.tie import Line, tie_of_role
+from polity_cli.units.tie import SupervisorCommand, tie_of_role
 
 _PEER_IS_OUTDATED = 4
 _REFUSED = 1
@@ -34,7 +34,7 @@ def fence_peer() -> int:
 def _answer(resource: str) -> str:
     note = Note.load(resource)
     tie = tie_of_role(note.role)
-    line = Line.of(tie.command() if tie else [])
+    line = SupervisorCommand.of(tie.command() if tie else [])
     location = Location(*(line.value(name.replace("_", "-")) for name in Location._fields))
     with closing(Client(location.settings())) as client:
         return handler.answer(client, note if tie else note._replace(role=""))

@@ -20,7 +20,7 @@ from polity_cli.run.spread import is_home
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.view.standbys import why_unfit
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
@@ -79,7 +79,7 @@ def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedSe
 def _own_ties() -> list[WorkReport]:
     """Read this node's ties from their files. A supervisor reports nothing beside a hook, or if it is old."""
     try:
-        definitions = [tie.definition() for tie in Tie.all()]
+        definitions = [tie.definition() for tie in ManagedService.all()]
     except (PolityError, OSError):
         return []
     return [

@@ -12,7 +12,7 @@ from polity_cli.cli.common.options import Command, Location, Options, with_locat
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
 from polity_cli.units.guards import inspection
 from polity_cli.units.setup import disk_fence, fence_trial
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.fence import Fence
 
 
@@ -51,7 +51,7 @@ def try_fence(fence: str | None, yes: bool, location: Location) -> int:
 
 
 def _fence_in_use() -> Fence:
-    fences = {tie.definition().fence for tie in Tie.all()}
+    fences = {tie.definition().fence for tie in ManagedService.all()}
     if {Fence.DISK, Fence.WATCHDOG} <= fences:
         raise BadInput("this node uses two fences", hint="choose one by --fence; disk is harmless to try")
     return Fence.DISK if Fence.DISK in fences else Fence.WATCHDOG

@@ -24,7 +24,7 @@ from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
 from polity_cli.setup.node import NodeSetup, SetupRequest
-from polity_cli.setup.readiness import NodeReadiness, Standing
+from polity_cli.setup.readiness import BootstrapProgress, NodeReadiness
 from polity_cli.setup.scout import serf_program
 from polity_cli.setup.start import start_node
 from polity_cli.system import precedence_units
@@ -184,7 +184,7 @@ def _role(node: NodeSetup) -> str:
     return f"{node.name} is up at {node.address.short}{'' if node.votes else ', and does not vote'}"
 
 
-def _state(standing: Standing) -> str:
+def _state(standing: BootstrapProgress) -> str:
     if (found := standing.found) is not None:
         names = ", ".join(voter.node for voter in found.electorate.voters)
         size = size_of(found.electorate.current, answering=found.quorum + found.spare)
@@ -212,7 +212,7 @@ def _ports(node: NodeSetup, changes: SetupChanges) -> str:
     return text
 
 
-def _advice(machine: LocalMachine, node: NodeSetup, standing: Standing) -> Iterator[str]:
+def _advice(machine: LocalMachine, node: NodeSetup, standing: BootstrapProgress) -> Iterator[str]:
     if (found := standing.found) is None:
         return
     electorate = found.electorate

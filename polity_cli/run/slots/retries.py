@@ -49,7 +49,7 @@ from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
 from polity_cli.run.slots.runs import (
     MAY_TAKE_S,
-    Fate,
+    SlotOutcome,
     SlotPaused,
     SlotRun,
     age_s,
@@ -80,7 +80,7 @@ _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 
 def has_failed(run: SlotRun) -> bool:
     """Say whether the log proves a failure that calls for another attempt."""
-    if run.fate is Fate.CUT_OFF:
+    if run.fate is SlotOutcome.CUT_OFF:
         return ending_of(run.reason).calls_for_retry
     return bool(run.exit_code)
 
@@ -108,7 +108,7 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotP
     if current == slot:
         latest = by_attempt.get(made)
         if latest is None or _may_lack_end(latest, tenure, log):
-            by_attempt[made] = SlotRun(slot, Fate.UNKNOWN, attempt=made)
+            by_attempt[made] = SlotRun(slot, SlotOutcome.UNKNOWN, attempt=made)
         if tenure.exit_code == 0:  # only the log proves a failure
             by_attempt[made] = by_attempt[made].settled_by(tenure)
     return SlotProgress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
@@ -116,7 +116,7 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotP
 
 def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
     """Say whether the log lacks a tenure between a run and the current `tenure`."""
-    if run.fate is Fate.RUNNING and run.term != tenure.term:
+    if run.fate is SlotOutcome.RUNNING and run.term != tenure.term:
         return True
     gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
     return any(term > (run.term or 0) for term in gaps)
@@ -217,7 +217,7 @@ class Attempts:
         if not tenure.has_had(job.slot):
             return job
         why = self._why_over()
-        if runs and (runs[0].exit_code == 0 or runs[0].fate is Fate.RUNNING):
+        if runs and (runs[0].exit_code == 0 or runs[0].fate is SlotOutcome.RUNNING):
             why = described(job.role, runs[0])
         elif runs and job.line and runs[0].is_of_another(job.line):
             why = f"{runs[0].user} has used the slot"
@@ -267,7 +267,7 @@ class Attempts:
         latest = runs[0]
         if latest.exit_code == 0:
             raise SlotTaken(described(job.role, latest))
-        if latest.fate is not Fate.RUNNING:
+        if latest.fate is not SlotOutcome.RUNNING:
             return self._pause_after(latest, left_s, has_agent=session.has_agent)
         if left_s <= 0:
             raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
@@ -305,7 +305,7 @@ class Attempts:
         if why:
             text += f"; {why}"
         is_own = latest.attempt in self.own or latest.attempt == self._recalled
-        has_witness = latest.fate is Fate.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
+        has_witness = latest.fate is SlotOutcome.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
         is_told_elsewhere = is_told and has_witness and not is_own
         return SlotTaken(text, is_news=not is_told_elsewhere, hint=self._hint())
 
@@ -331,7 +331,7 @@ class Attempts:
         known, runs = self.progress
         if tenure != known or not runs:
             return False
-        return runs[0].fate is Fate.RUNNING or has_failed(runs[0])
+        return runs[0].fate is SlotOutcome.RUNNING or has_failed(runs[0])
 
     def _read_progress(self, session: Session, tenure: Tenure, deadline: Deadline) -> SlotProgress:
         slot = self._job.slot
@@ -361,7 +361,7 @@ class Attempts:
     def _seems_running(self, session: Session) -> bool:
         """Say whether this node's voter shows the latest attempt going on, which costs the others nothing."""
         tenure, runs = self.progress
-        if not runs or runs[0].fate is not Fate.RUNNING or monotonic() >= self._asked_s + _ASK_S:
+        if not runs or runs[0].fate is not SlotOutcome.RUNNING or monotonic() >= self._asked_s + _ASK_S:
             return False
         lease = own_voter.running_lease(session, self._role)
         return lease is not None and lease.term == tenure.term

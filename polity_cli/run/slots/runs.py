@@ -57,7 +57,7 @@ def slot_paused(job: Job) -> SlotPaused:
     )
 
 
-class Fate(Enum):
+class SlotOutcome(Enum):
     RUNNING = "running"
     ENDED = "ended"
     CUT_OFF = "cut_off"
@@ -74,7 +74,7 @@ class SlotRun(NamedTuple):
     """One attempt for a slot. The times are in seconds since 1970; None if they are not known."""
 
     slot: str
-    fate: Fate
+    fate: SlotOutcome
     node: str | None = None
     term: int | None = None
     begun_at: int | None = None
@@ -95,17 +95,17 @@ class SlotRun(NamedTuple):
         """The fate as the end of a sentence."""
         why = f": {self.reason}" if self.reason else ""
         match self.fate:
-            case Fate.RUNNING:
+            case SlotOutcome.RUNNING:
                 return "is running"
-            case Fate.ENDED:
+            case SlotOutcome.ENDED:
                 return f"ended with {self.exit_code}{self._duration}"
-            case Fate.CUT_OFF:
+            case SlotOutcome.CUT_OFF:
                 return f"was cut off{self._duration}{why}"
-            case Fate.PAUSED:
+            case SlotOutcome.PAUSED:
                 return f"was paused{why}"
-            case Fate.UNKNOWN:
+            case SlotOutcome.UNKNOWN:
                 return "was used; the voters no longer know how it ended"
-            case Fate.MISSED:
+            case SlotOutcome.MISSED:
                 return f"was missed{why}"
 
     @property
@@ -120,24 +120,26 @@ class SlotRun(NamedTuple):
     @property
     def is_in_doubt(self) -> bool:
         """Whether other voters may know more about how the command ended."""
-        return self.fate is Fate.UNKNOWN or (self.fate is Fate.CUT_OFF and not self.reason)
+        return self.fate is SlotOutcome.UNKNOWN or (self.fate is SlotOutcome.CUT_OFF and not self.reason)
 
     def settled_by(self, current: Tenure) -> "SlotRun":
         """Return this run with the register's exit code for it, if the log leaves its end in doubt."""
         if self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None:
-            return self._replace(fate=Fate.ENDED, exit_code=current.exit_code)
+            return self._replace(fate=SlotOutcome.ENDED, exit_code=current.exit_code)
         return self
 
     @property
     def is_good(self) -> bool:
-        return self.fate in (Fate.RUNNING, Fate.PAUSED, Fate.UNKNOWN) or self.exit_code == 0
+        return (
+            self.fate in (SlotOutcome.RUNNING, SlotOutcome.PAUSED, SlotOutcome.UNKNOWN) or self.exit_code == 0
+        )
 
     def ended(self, reason: str, at: int) -> "SlotRun":
         """Return this run as it is after its tenure has ended for this reason."""
         ending = ending_of(reason)
         if ending.is_complete:
-            return self._replace(fate=Fate.ENDED, exit_code=ending.code, ended_at=at)
-        return self._replace(fate=Fate.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
+            return self._replace(fate=SlotOutcome.ENDED, exit_code=ending.code, ended_at=at)
+        return self._replace(fate=SlotOutcome.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
     def is_of_another(self, line: str) -> bool:
         """Say whether the slot is known to have been used for a cron line with other times."""
@@ -202,7 +204,7 @@ def judged_by_lease(
     session: Session, role: str, current: Tenure, runs: Sequence[SlotRun], *, deadline: Deadline
 ) -> list[SlotRun]:
     """Return these runs, with that of the `current` tenure cut off if its lease is over. Raises NoQuorum."""
-    if not runs or runs[0].fate is not Fate.RUNNING or runs[0].term != current.term:
+    if not runs or runs[0].fate is not SlotOutcome.RUNNING or runs[0].term != current.term:
         return list(runs)
     if own_voter.running_lease(session, role):
         return list(runs)  # this spares the other voters a query for each healthy command
@@ -214,7 +216,7 @@ def judged_by_lease(
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:
         return list(runs)  # the command may have ended well since the log was read
-    cut_off = runs[0]._replace(fate=Fate.CUT_OFF, reason=f"the lease of {current.holder} is over")
+    cut_off = runs[0]._replace(fate=SlotOutcome.CUT_OFF, reason=f"the lease of {current.holder} is over")
     return [cut_off, *runs[1:]]
 
 
@@ -237,12 +239,12 @@ def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | No
     """Return the run of a tenure that has used a slot, or None if its command was not started."""
     slot, attempt = split_attempt(entry.slot)
     _, user = split_note(entry.reason)
-    run = SlotRun(slot, Fate.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
+    run = SlotRun(slot, SlotOutcome.RUNNING, entry.holder, entry.term, entry.at, user=user, attempt=attempt)
     if successor is None:
         return run
     next_term = entry.term + (2 if successor.skips_a_term else 1)
     if successor.term > next_term:  # the log has a gap
-        return run._replace(fate=Fate.UNKNOWN)
+        return run._replace(fate=SlotOutcome.UNKNOWN)
     if ending_of(successor.reason).cause is Cause.NOT_STARTED:
         return None
     return run.ended(successor.reason, successor.at)
@@ -251,10 +253,10 @@ def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | No
 def _unlogged(current: Tenure) -> SlotRun:
     """Return the run of a role's latest slot, which its log lacks. A cron time stands in for the start."""
     slot, attempt = split_attempt(current.slot)
-    run = SlotRun(slot, Fate.UNKNOWN, begun_at=slot_time(slot), attempt=attempt)
+    run = SlotRun(slot, SlotOutcome.UNKNOWN, begun_at=slot_time(slot), attempt=attempt)
     if current.is_vacant or current.slot == current.after_slot:
         return run
-    return run._replace(fate=Fate.RUNNING, node=current.holder, term=current.term)
+    return run._replace(fate=SlotOutcome.RUNNING, node=current.holder, term=current.term)
 
 
 def slot_time(slot: str) -> int | None:
@@ -286,7 +288,7 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     """Say why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
     run = _latest_for(runs, slot)
     if run is not None:
-        return f"its command {run.how_it_ended}" if run.fate is Fate.CUT_OFF else ""
+        return f"its command {run.how_it_ended}" if run.fate is SlotOutcome.CUT_OFF else ""
     reaches_back = bool(runs) and is_after(slot, runs[-1].slot)
     later = [run.slot for run in runs if is_after(run.slot, slot)]
     if reaches_back and later:
@@ -359,7 +361,7 @@ def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
         return []
     if not log or log[0].term != current.term or current.slot != job.slot:
         return []
-    fate = Fate.ENDED if current.is_vacant else Fate.RUNNING
+    fate = SlotOutcome.ENDED if current.is_vacant else SlotOutcome.RUNNING
     return [run for run in slot_runs(log) if run.user and run.slot == job.slot and run.fate is fate]
 
 
@@ -465,9 +467,9 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
     for slot in due:
         run = by_slot.get(slot)
         if run is None and is_after(slot, oldest):
-            found.append(SlotRun(slot, Fate.MISSED))
+            found.append(SlotRun(slot, SlotOutcome.MISSED))
         elif run is not None and run not in found:
-            found.append(SlotRun(slot, Fate.MISSED, reason=f"{run.user} used the slot"))
+            found.append(SlotRun(slot, SlotOutcome.MISSED, reason=f"{run.user} used the slot"))
     return sorted(found, key=lambda run: order_of(run.recorded), reverse=True)
 
 
@@ -486,7 +488,7 @@ def with_pauses(runs: Sequence[SlotRun], log: Sequence[HistoryEntry]) -> list[Sl
     """Return these runs, in which a slot that was missed during a pause counts as paused."""
     found = []
     for run in runs:
-        is_unexplained = run.fate is Fate.MISSED and not run.reason
+        is_unexplained = run.fate is SlotOutcome.MISSED and not run.reason
         pause = pause_of(run.slot, log) if is_unexplained else None
-        found.append(run if pause is None else run._replace(fate=Fate.PAUSED, reason=pause.reason))
+        found.append(run if pause is None else run._replace(fate=SlotOutcome.PAUSED, reason=pause.reason))
     return found

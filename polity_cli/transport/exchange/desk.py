@@ -17,7 +17,7 @@ _MAX_QUEUED = 8
 """Far below a connection's window, so that questions for a disk that hangs hold up no beat."""
 
 
-class Desk:
+class TopicDispatcher:
     def __init__(self, topics: Mapping[str, Topic], tasks: asyncio.TaskGroup) -> None:
         self._topics = topics
         self._tasks = tasks

@@ -18,7 +18,7 @@ from polity_cli.transport.exchange.connection import (
     connect_to_peer,
 )
 from polity_cli.transport.exchange.path import Path
-from polity_cli.transport.exchange.silence import Silence
+from polity_cli.transport.exchange.silence import ReplyTimer
 
 _LOST_AFTER_S = 2.0
 """TCP has resent a lost packet several times by then."""
@@ -44,7 +44,7 @@ class Link:
         self._number = 0
         self._last_used_s = 0.0
         self._retry_at_s = 0.0
-        self._silence = Silence()
+        self._silence = ReplyTimer()
         self._path = Path()
         self.has_failed = False
         """Whether the last attempt to connect has failed."""

@@ -36,14 +36,14 @@ from polity_cli.transport.direct import NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_question
 from polity_cli.transport.exchange.connection import MessageStream
-from polity_cli.transport.exchange.desk import Desk
+from polity_cli.transport.exchange.desk import TopicDispatcher
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.listener import listen_locally, listen_shared
 from polity_cli.transport.exchange.local_port import LocalPort
 from polity_cli.transport.exchange.peer_port import PeerPort
-from polity_cli.transport.exchange.silence import Notices, Silence, WaitingProcess
+from polity_cli.transport.exchange.silence import Notices, ReplyTimer, WaitingProcess
 from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
@@ -82,7 +82,7 @@ _MAX_UNANSWERED = 32
 _MAX_CALLS = 1024
 
 
-class RunFileLender(Protocol):
+class RunFileProvider(Protocol):
     def open_run_file(self, role: str) -> FileIO | None: ...
 
     def save_end(self, role: str, term: int, polity: bytes) -> None: ...
@@ -95,7 +95,7 @@ class Exchange:
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_beat` may block. `lender` handles the calls of `../lending.py`.
-    `topics` answer `../questions.py`, and `listen_to_run` is `Board.connection`.
+    `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`.
     """
 
     def __init__(
@@ -110,7 +110,7 @@ class Exchange:
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
-        lender: RunFileLender | None = None,
+        lender: RunFileProvider | None = None,
         answer_beat: Callable[[bytes], bytes] = lambda message: b"",
         topics: Mapping[str, Topic] | None = None,
         listen_to_run: Callable[[], AbstractContextManager[_Tell]] = lambda: nullcontext(lambda *_: None),
@@ -141,7 +141,7 @@ class Exchange:
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
-        self._own_silence = Silence()
+        self._own_silence = ReplyTimer()
         self._notices = Notices(self._why_overdue)
         self._notices_aside = Notices(self._fault_aside)
         self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
@@ -151,7 +151,7 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
-        self._desk = Desk(topics or {}, self._tasks)
+        self._desk = TopicDispatcher(topics or {}, self._tasks)
         self._loop = EventLoop()
 
     def stop(self) -> None:

@@ -26,7 +26,7 @@ _QUICK_CHECKS = 12
 """By then TCP has resent a lost packet, even on older kernels. Later checks come with the heartbeats."""
 
 
-class Silence:
+class ReplyTimer:
     """Measures how long a voter is silent while it owes answers.
 
     Each answer ends the silence, so a voter that works through a long queue never hangs.

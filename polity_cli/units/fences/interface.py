@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from polity_cli.run.job import Bounds
 from polity_cli.system import systemd
-from polity_cli.wire.ties import Flaw
+from polity_cli.wire.ties import ServiceProblem
 
 
-class Cover(NamedTuple):
+class FenceTiming(NamedTuple):
     """The latest confirmation of a work lock, by `boottime_s`, the lock's bounds and the fence's time-out."""
 
     confirmed_s: float
@@ -27,7 +27,7 @@ class Fencing:
     def check_new(self) -> None:
         """Raise Unfit if a tie must not begin to rely on the fence on this node."""
 
-    def flaws(self) -> Iterator[Flaw]:
+    def flaws(self) -> Iterator[ServiceProblem]:
         """Yield what is wrong with the fence of a standing tie. Raises Unfit, OSError."""
         yield from ()
 
@@ -57,10 +57,10 @@ class Fencing:
         """Return the bounds of the work lock, which must outlast the work of a silent node."""
         return role
 
-    def arm(self, cover: Cover) -> None:
+    def arm(self, cover: FenceTiming) -> None:
         """Put the fence in force, before any member starts. Raises Unfit, OSError."""
 
-    def extend(self, cover: Cover) -> None:
+    def extend(self, cover: FenceTiming) -> None:
         """Move the fence's deadline after a confirmation of the lock. Raises Unfit, OSError."""
 
     def disarm(self) -> None:

@@ -19,10 +19,10 @@ from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
 from polity_cli.units import watchdog_owner
 from polity_cli.units.fences import watchdog_devices
-from polity_cli.units.fences.interface import Cover, Fencing
+from polity_cli.units.fences.interface import FenceTiming, Fencing
 from polity_cli.units.fences.watchdog_devices import Candidate
 from polity_cli.units.watchdog_owner import FOLDER, SOCKET, Claim, claims, configured_device, read_claim
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 UNIT = "polity-watchdog.service"
 HINT = (
@@ -84,7 +84,7 @@ class WatchdogFence(Fencing):
     def check_new(self) -> None:
         check_trusted()
 
-    def flaws(self) -> Iterator[Flaw]:
+    def flaws(self) -> Iterator[ServiceProblem]:
         return flaws()
 
     def shared_units(self) -> dict[str, str]:
@@ -103,12 +103,12 @@ class WatchdogFence(Fencing):
     def lock_bounds(self, role: Bounds, timeout_s: int) -> Bounds:
         return fenced_bounds(role, timeout_s) if timeout_s else role
 
-    def arm(self, cover: Cover) -> None:
+    def arm(self, cover: FenceTiming) -> None:
         if cover.timeout_s:
             logger.debug("arms the watchdog device, whose time-out is %d s", cover.timeout_s)
             self._watchdog.arm(_claim_for(cover))
 
-    def extend(self, cover: Cover) -> None:
+    def extend(self, cover: FenceTiming) -> None:
         if cover.timeout_s:
             self._watchdog.extend(_claim_for(cover))
 
@@ -136,7 +136,7 @@ def fed_for_s(lock: Bounds, timeout_s: int) -> float:
     return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s
 
 
-def _claim_for(cover: Cover) -> Claim:
+def _claim_for(cover: FenceTiming) -> Claim:
     return Claim(cover.confirmed_s + fed_for_s(cover.bounds, cover.timeout_s), cover.timeout_s)
 
 
@@ -171,7 +171,7 @@ def check_trusted() -> None:
         raise Unfit(_doubt_of(usable[0]), hint=_OTHER_DEVICE)
 
 
-def flaws() -> Iterator[Flaw]:
+def flaws() -> Iterator[ServiceProblem]:
     """Yield a flaw if the owner's device is known not to reset. The tie keeps running on it."""
     answer = _ask()
     usable = [found for found in watchdog_devices.listed() if not found.obstacle]
@@ -180,7 +180,9 @@ def flaws() -> Iterator[Flaw]:
     has_better = any(not other.doubt and not other.is_active for other in usable)
     for device in used:
         if device.doubt and not answer.error and not _is_chosen(device):
-            yield Flaw(Effect.DOUBTFUL, _doubt_of(device), _SWITCH_DEVICE if has_better else _OTHER_DEVICE)
+            yield ServiceProblem(
+                Effect.DOUBTFUL, _doubt_of(device), _SWITCH_DEVICE if has_better else _OTHER_DEVICE
+            )
 
 
 def _is_chosen(device: Candidate) -> bool:

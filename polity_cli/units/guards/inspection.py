@@ -24,9 +24,9 @@ from polity_cli.units.members.kinds.mount import DISK_WRITERS
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.units.storage.registry import storage_of
-from polity_cli.units.tie import Tie, unit_named
+from polity_cli.units.tie import ManagedService, unit_named
 from polity_cli.wire.fence import Fence
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _PROPERTIES = (
     *("WorkingDirectory", "EnvironmentFiles", "Job", "InactiveExitTimestampMonotonic"),
@@ -66,15 +66,19 @@ def look(units: Sequence[str]) -> dict[str, State]:
     return dict(zip(units, systemd.show(units, _PROPERTIES), strict=True))
 
 
-def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> Iterator[Flaw]:
+def inspect(
+    tie: ManagedService, definition: Definition, states: Mapping[str, State]
+) -> Iterator[ServiceProblem]:
     """Yield all flaws of an existing tie. Raises Unfit, OSError."""
     supervisor = shell_word(tie.supervisor)
     repeat = f"repeat `polity service add`, with the options in `systemctl cat {supervisor}`"
     for unit in unguarded(tie, states):
-        yield Flaw(Effect.UNGUARDED, f"{unit} can run without its role", repeat)
+        yield ServiceProblem(Effect.UNGUARDED, f"{unit} can run without its role", repeat)
     for unit in definition.units:
         if not os.path.exists(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}"):
-            yield Flaw(Effect.DOUBTFUL, f"{unit} has no guard in /etc, where each boot would find it", repeat)
+            yield ServiceProblem(
+                Effect.DOUBTFUL, f"{unit} has no guard in /etc, where each boot would find it", repeat
+            )
     yield from flaws_of_members(definition, states)
     if definition.is_plain:  # `add` accepts such a container with a warning, so this is no error either
         for unit, state in states.items():
@@ -89,17 +93,17 @@ def inspect(tie: Tie, definition: Definition, states: Mapping[str, State]) -> It
     yield from _failed_change(tie)
 
 
-def _failed_change(tie: Tie) -> Iterator[Flaw]:
+def _failed_change(tie: ManagedService) -> Iterator[ServiceProblem]:
     """Report a change that failed when `polity service add` was no longer there to say so."""
     change = pending_change.read(tie)
     if change is None or not change.failure or os.path.exists(f"/proc/{change.add_pid}"):
         return
     result = "failed" if change.command == tie.command() else "was rolled back"
     hint = "run `polity service add` again, with a corrected definition or with the previous one"
-    yield Flaw(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
+    yield ServiceProblem(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
 
 
-def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:
+def _flaws_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
     if definition.fence == Fence.DISK:
         yield from storage_of(definition).flaws()
         return
@@ -109,10 +113,10 @@ def _flaws_of_storage(definition: Definition) -> Iterator[Flaw]:
         if definition.mounts and storage.is_fenced():
             text = "--fence disk is in force on the disk, which may refuse this node with its other fence"
             hint = "give the same `polity service add` on each node, while all nodes answer"
-            yield Flaw(Effect.DOUBTFUL, text, hint)
+            yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
 
-def unguarded(tie: Tie, states: Mapping[str, State]) -> list[str]:
+def unguarded(tie: ManagedService, states: Mapping[str, State]) -> list[str]:
     """Return the members and companions for which systemd does not demand the permit. Raises Unfit."""
     companions = [name for unit, state in states.items() for name in kind_of(unit, state).companions(state)]
     units = {**states, **look(companions)}
@@ -123,7 +127,7 @@ def _is_loaded(state: State) -> bool:
     return state["LoadState"] == LoadState.LOADED
 
 
-def _is_guarded(tie: Tie, state: State) -> bool:
+def _is_guarded(tie: ManagedService, state: State) -> bool:
     for path in reversed(systemd.names_in(state["DropInPaths"])):
         text = read(path)
         if _RESETS_CONDITIONS.search(text):
@@ -133,26 +137,30 @@ def _is_guarded(tie: Tie, state: State) -> bool:
     return False
 
 
-def _flaws_of_supervisor(tie: Tie, definition: Definition) -> Iterator[Flaw]:
+def _flaws_of_supervisor(tie: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
     text = f"after a boot, the node would not stand by for {definition.text}"
     if not tie.command():
-        yield Flaw(Effect.DOUBTFUL, f"{tie.supervisor_file} is lost: {text}", "repeat `polity service add`")
+        yield ServiceProblem(
+            Effect.DOUBTFUL, f"{tie.supervisor_file} is lost: {text}", "repeat `polity service add`"
+        )
     elif systemd.show([tie.supervisor], ["UnitFileState"])[0]["UnitFileState"] != UnitFileState.ENABLED:
-        yield Flaw(Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(tie.supervisor)}`")
+        yield ServiceProblem(Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(tie.supervisor)}`")
 
 
-def _missing_files(definition: Definition, states: Mapping[str, State]) -> Iterator[Flaw]:
+def _missing_files(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield the programs and the device that are missing, unless an earlier step may bring them."""
     for unit, state in states.items():
         kind = kind_of(unit, state)
         path = kind.needed_file(state) if _is_loaded(state) else ""
         if path and not os.path.exists(path):
-            yield Flaw(Effect.DOUBTFUL, f"{unit} needs {path}, which is missing", kind.missing_file_hint)
+            yield ServiceProblem(
+                Effect.DOUBTFUL, f"{unit} needs {path}, which is missing", kind.missing_file_hint
+            )
         if definition.mounts or state["Type"] == ServiceType.ONESHOT:
             return
 
 
-def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[Flaw]:
+def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield the flaws that polity's files cannot remove, and that `add` refuses. Raises Unfit, OSError."""
     for unit, state in states.items():
         kind = kind_of(unit, state)
@@ -168,7 +176,7 @@ def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Ite
         yield from _sessions_of_followers(definition, state)
 
 
-def _sessions_of_followers(definition: Definition, state: State) -> Iterator[Flaw]:
+def _sessions_of_followers(definition: Definition, state: State) -> Iterator[ServiceProblem]:
     """Yield the followers that leave daemons in login sessions. Only a member's drop-in marks those."""
     followers = {*related(state, "BoundBy"), *parts_of(state)} - set(definition.units)
     services = sorted(name for name in followers if name.endswith(".service"))
@@ -177,14 +185,14 @@ def _sessions_of_followers(definition: Definition, state: State) -> Iterator[Fla
             yield flaw._replace(hint=f"name {name} as a member too, because {flaw.hint}")
 
 
-def _later_drop_ins(state: State) -> Iterator[Flaw]:
+def _later_drop_ins(state: State) -> Iterator[ServiceProblem]:
     for path in systemd.names_in(state["DropInPaths"]):
         if os.path.basename(path) > DROP_IN:
             hint = f"give it a name that sorts before {DROP_IN}"
-            yield Flaw(Effect.DOUBTFUL, f"{path} could override polity's drop-in", hint)
+            yield ServiceProblem(Effect.DOUBTFUL, f"{path} could override polity's drop-in", hint)
 
 
-def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State]) -> Iterator[Flaw]:
+def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
     guarded = {*definition.units, *(part for state in states.values() for part in parts_of(state))}
     for other in loosely_bound(states[unit]):
         is_companion = other.endswith(".socket") or other.startswith(DISK_WRITERS)
@@ -192,7 +200,9 @@ def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State])
         was_named = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
         if not (is_companion or was_named or other in guarded):
             hint = _hint_for_loose_part(definition, unit, other, states)
-            yield Flaw(Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint)
+            yield ServiceProblem(
+                Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint
+            )
 
 
 def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: Mapping[str, State]) -> str:
@@ -206,7 +216,7 @@ def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: 
     return f"{hint}. Otherwise give {unit} Wants={other}"
 
 
-def _missing_requirements(definition: Definition, unit: str, state: State) -> Iterator[Flaw]:
+def _missing_requirements(definition: Definition, unit: str, state: State) -> Iterator[ServiceProblem]:
     """Yield the required units without which systemd refuses the start."""
     required = [
         name
@@ -218,7 +228,7 @@ def _missing_requirements(definition: Definition, unit: str, state: State) -> It
     for other in systemd.show(required, ["LoadState"]):
         if not _is_loaded(other):
             text = f"{unit} requires {other['Id']}, which is {other['LoadState']}"
-            yield Flaw(Effect.UNFIT, text, f"see `systemctl status {shell_word(other['Id'])}`")
+            yield ServiceProblem(Effect.UNFIT, text, f"see `systemctl status {shell_word(other['Id'])}`")
 
 
 def caveats(definition: Definition, state: State) -> Iterator[str]:

@@ -16,7 +16,7 @@ from polity_cli.system.unit_files import DROP_IN, FileChanges, read
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.guards import inspection, unit_texts
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 LASTING_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
@@ -45,13 +45,13 @@ def changing(timeout_s: float = 120) -> Iterator[None]:
 
 
 def wanted_files(
-    tie: Tie, command: Sequence[str], states: Mapping[str, State] | None = None
+    tie: ManagedService, command: Sequence[str], states: Mapping[str, State] | None = None
 ) -> dict[str, str]:
     """Return the text of each file by its path, for a supervisor with this command. Raises Unfit.
 
     `states` saves a call of `inspection.look`.
     """
-    definition = Line.of(command).definition(default_role=tie.stem)
+    definition = SupervisorCommand.of(command).definition(default_role=tie.stem)
     states = states or inspection.look(definition.units)
     drop_ins: dict[str, str] = {}
     for unit, state in states.items():
@@ -82,7 +82,7 @@ def _is_read_only(path: str) -> bool:
         return True
 
 
-def plan(tie: Tie, wanted: Mapping[str, str]) -> FileChanges:
+def plan(tie: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
     """Compare this machine's files of the tie with the `wanted` ones."""
     written = {path: text for path, text in wanted.items() if read(path) != text}
     deleted = [path for path in _present_files(tie) if path not in wanted]
@@ -91,7 +91,7 @@ def plan(tie: Tie, wanted: Mapping[str, str]) -> FileChanges:
     return FileChanges(written, deleted)
 
 
-def drop_ins_of(tie: Tie) -> list[str]:
+def drop_ins_of(tie: ManagedService) -> list[str]:
     """Return the paths of the drop-ins that this machine has for the tie."""
     paths = []
     for folder in (LASTING_FOLDER, systemd.FOLDER):
@@ -100,9 +100,9 @@ def drop_ins_of(tie: Tie) -> list[str]:
     return paths
 
 
-def _present_files(tie: Tie) -> list[str]:
+def _present_files(tie: ManagedService) -> list[str]:
     paths = [*drop_ins_of(tie), tie.supervisor_file]
-    used_by_others = {other.definition().fence for other in Tie.all() if other != tie}
+    used_by_others = {other.definition().fence for other in ManagedService.all() if other != tie}
     for name, fence in fences_of(tie).items():
         if name not in used_by_others:
             paths += fence.shared_files()

@@ -34,7 +34,7 @@ class Advice(NamedTuple):
     hint: str
 
 
-class _Neighbour(NamedTuple):
+class _RelatedUnit(NamedTuple):
     """A unit that is related to `member`, directly or through other units."""
 
     name: str
@@ -91,7 +91,7 @@ def _dependent_units(
     started = {*definition.units, *parts}
     for state in moving.values():
         started.update(_related(state, _NEEDS))
-    only_bound = [_Neighbour(name, moving[name], definition.text) for name in moving if name not in started]
+    only_bound = [_RelatedUnit(name, moving[name], definition.text) for name in moving if name not in started]
     for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
         if DOCKER in definition.units and is_mount(name) and not state["FragmentPath"]:
             continue  # Docker mounts the files of each container by itself
@@ -163,7 +163,7 @@ def _related(state: State, relations: Sequence[str]) -> list[str]:
     return [name for relation in relations for name in systemd.names_in(state[relation])]
 
 
-def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_Neighbour]:
+def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
     """Yield each service and mount that chains of these relations lead to."""
     seen = set(members)
     pending = list(members.items())
@@ -174,7 +174,7 @@ def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator
         for name, found in zip(new, systemd.show(new, _PROPERTIES), strict=True):
             if found["LoadState"] == LoadState.LOADED and not is_of_the_system(found["Where"]):
                 pending.append((member, found))
-                yield _Neighbour(name, found, member)
+                yield _RelatedUnit(name, found, member)
 
 
 def _is_searched(unit: str) -> bool:

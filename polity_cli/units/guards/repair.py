@@ -11,15 +11,15 @@ from polity_cli.system.systemd import LoadState, State
 from polity_cli.system.unit_files import FileChanges, read
 from polity_cli.units.fences.registry import shared_files
 from polity_cli.units.guards import inspection, layout, unit_texts
-from polity_cli.units.tie import Line, Tie
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.units.tie import ManagedService, SupervisorCommand
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 
 class Repair:
     """Make this when the supervisor starts, so that it knows the line and the code that run."""
 
-    def __init__(self, tie: Tie) -> None:
-        self.flaws: list[Flaw] = []
+    def __init__(self, tie: ManagedService) -> None:
+        self.flaws: list[ServiceProblem] = []
         """Why the latest attempt has failed."""
         self._tie = tie
         self._command = tie.command()
@@ -44,11 +44,11 @@ class Repair:
             return False
         except Unfit as error:
             hint = "polity tries again by itself once that is corrected"
-            self.flaws = [Flaw(Effect.DOUBTFUL, f"polity cannot repair its files: {error}", hint)]
+            self.flaws = [ServiceProblem(Effect.DOUBTFUL, f"polity cannot repair its files: {error}", hint)]
         return True
 
     def _repair(self) -> None:
-        states = inspection.look(Line.of(self._command).units)
+        states = inspection.look(SupervisorCommand.of(self._command).units)
         changes = self.changes(states)
         unguarded = inspection.unguarded(self._tie, states)
         try:
@@ -65,7 +65,7 @@ class Repair:
     def changes(self, states: Mapping[str, State]) -> FileChanges:
         """Return the changes that this supervisor may make. Raises Unfit."""
         # With another line the tie was changed or removed, and these files are no longer wanted.
-        if not Line.of(self._command).value("lease") or self._tie.command() != self._command:
+        if not SupervisorCommand.of(self._command).value("lease") or self._tie.command() != self._command:
             return FileChanges({}, [])
         planned = layout.plan(self._tie, layout.wanted_files(self._tie, self._command, states))
         if self._knows_best(states):
@@ -86,7 +86,7 @@ class Repair:
     def _is_foreign(self, path: str, wanted: str) -> bool:
         """Return whether another supervisor wants the file as it is. The two would repair it for ever."""
         text = read(path)
-        others = [tie for tie in Tie.all() if tie != self._tie]
+        others = [tie for tie in ManagedService.all() if tie != self._tie]
         if path in shared_files(self._tie):
             return bool(text) and _start_commands(text) != _start_commands(wanted)
         return any(tie.condition in text for tie in others)

@@ -10,15 +10,15 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 HEAD = "# Written by `polity service add`, and kept as it is. `polity service remove` deletes it.\n"
 _LAST_RESORT = Path(__file__).with_name("last_resort.sh").read_text(encoding="utf-8")
 
 
-def supervisor(tie: Tie, command: Sequence[str], members: Iterable[State]) -> str:
+def supervisor(tie: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
     """Return the unit of the supervisor, which runs `command`."""
-    line = Line.of(command)
+    line = SupervisorCommand.of(command)
     definition = line.definition(default_role=tie.stem)
     bounds = Bounds.of_lease(int(line.values("lease")[-1]))
     ips = [address.partition("/")[0] for address in definition.addresses]
@@ -52,7 +52,7 @@ WantedBy=multi-user.target
 """
 
 
-def _supervisor_order(tie: Tie, definition: Definition, members: Iterable[State]) -> str:
+def _supervisor_order(tie: ManagedService, definition: Definition, members: Iterable[State]) -> str:
     text = ""
     for unit in definition.services:
         text += f"After={unit}\n" if unit in definition.before_mounts else f"Before={unit}\n"
@@ -65,7 +65,7 @@ def _supervisor_order(tie: Tie, definition: Definition, members: Iterable[State]
     return text
 
 
-def guard(tie: Tie, definition: Definition, unit: str) -> str:
+def guard(tie: ManagedService, definition: Definition, unit: str) -> str:
     """Return a drop-in that lets a unit start only when this member may."""
     text = f"[Unit]\n{tie.condition}"
     position = definition.units.index(unit)
@@ -74,6 +74,6 @@ def guard(tie: Tie, definition: Definition, unit: str) -> str:
     return text
 
 
-def member(tie: Tie, definition: Definition, unit: str, state: State) -> str:
+def member(tie: ManagedService, definition: Definition, unit: str, state: State) -> str:
     """Return the drop-in of a named unit."""
     return guard(tie, definition, unit) + kind_of(unit, state).drop_in(tie, definition, state)

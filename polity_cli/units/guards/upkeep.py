@@ -14,8 +14,8 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.repair import Repair
 from polity_cli.units.members import disks
-from polity_cli.units.tie import Tie
-from polity_cli.wire.ties import Disk, Effect, Findings, Flaw
+from polity_cli.units.tie import ManagedService
+from polity_cli.wire.ties import Disk, Effect, Findings, ServiceProblem
 
 _AT_REST_S = 120.0
 """Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
@@ -25,10 +25,10 @@ _PAUSE_S = 1.0
 """The least time between two inspections. An upgrade of packages reloads systemd many times."""
 
 
-class TieInspector:
+class ServiceInspector:
     """Keeps the latest findings about a tie. The simulation replaces this class."""
 
-    def __init__(self, tie: Tie, definition: Definition) -> None:
+    def __init__(self, tie: ManagedService, definition: Definition) -> None:
         self._tie = tie
         self._definition = definition
         self._repair = Repair(tie)
@@ -58,7 +58,7 @@ class TieInspector:
                 if not ending.wait(_PAUSE_S):
                     self._wakeup.sleep(_WITH_FLAW_S if findings.flaws else _AT_REST_S)
 
-    def _find_flaws(self) -> tuple[Flaw, ...]:
+    def _find_flaws(self) -> tuple[ServiceProblem, ...]:
         try:
             states = inspection.look(self._definition.units)
             if self._repair.is_due(states):
@@ -69,7 +69,7 @@ class TieInspector:
             return (*inspection.inspect(self._tie, self._definition, states), *self._repair.flaws)
         except (Unfit, OSError, ValueError) as error:
             # Silence is not "well", so what was found stays.
-            failure = Flaw(
+            failure = ServiceProblem(
                 Effect.DOUBTFUL, "polity cannot inspect the members", "see the supervisor's journal"
             )
             if failure in self._findings.flaws:

@@ -21,7 +21,7 @@ from polity_cli.system.ethernet import Announcer
 from polity_cli.system.log import logger
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.waker import Waker
-from polity_cli.units.members.addresses import Address, Cards, NoCard, remove_all
+from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInterface, remove_all
 
 RESTART_S = 15.0
 """How long a restart of the network may take: a card negotiates its link, and then asks for a DHCP lease."""
@@ -36,10 +36,10 @@ class _AddressOrder(NamedTuple):
     may_add: bool
 
 
-class _AddressTrouble(NamedTuple):
+class _AddressFailure(NamedTuple):
     """Why an address is not on its card, and from when on that ends the term."""
 
-    error: NoCard | OSError
+    error: NoInterface | OSError
     counts_at_s: float
 
 
@@ -61,7 +61,7 @@ class AddressKeeper:
         self._changing = threading.Lock()
         self._were_all_set = False
         """Since their last removal."""
-        self._trouble: _AddressTrouble | None = None
+        self._trouble: _AddressFailure | None = None
         self._card_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
         self._announcer = Announcer()
@@ -81,7 +81,7 @@ class AddressKeeper:
     def keep(self, lifetime_s: float, *, may_add: bool) -> None:
         """Have the addresses last this long from now, also if that is shorter than before.
 
-        Raises NoCard or OSError while an address cannot be set. The order stands all the same.
+        Raises NoInterface or OSError while an address cannot be set. The order stands all the same.
         """
         if not self._addresses:
             return
@@ -109,20 +109,20 @@ class AddressKeeper:
         """Make the addresses that are here permanent, and stop renewing them. Raises OSError."""
         self._order = None
         with self._changing:
-            cards = Cards(self._addresses)
+            cards = NetworkInterfaces(self._addresses)
             for address in self._addresses:
                 for entry in cards.entries_of(address)[:1]:
                     cards.set(address, entry.card, interfaces.FOR_EVER)
 
     def check_cards(self) -> None:
-        """Raise NoCard unless each address has a card with a link. Raises OSError."""
-        cards = Cards(self._addresses)
+        """Raise NoInterface unless each address has a card with a link. Raises OSError."""
+        cards = NetworkInterfaces(self._addresses)
         for address in self._addresses:
             cards.card_for(address)
 
     def presence(self) -> str:
         """Name an address that is here; "" if none is. Raises OSError."""
-        cards = Cards(self._addresses)
+        cards = NetworkInterfaces(self._addresses)
         for address in self._addresses:
             if cards.entries_of(address):
                 return f"the address {address} is still set"
@@ -178,7 +178,7 @@ class AddressKeeper:
         order = self._order
         if order is None:
             return inf
-        cards = Cards(self._addresses)
+        cards = NetworkInterfaces(self._addresses)
         troubles = []
         first_end_s = inf
         for address in self._addresses:
@@ -201,14 +201,14 @@ class AddressKeeper:
         order = self._order
         return 0 if order is None else lifetime_within(order.until_s - boottime_s())
 
-    def _set(self, cards: Cards, address: Address, lifetime_s: int) -> _AddressTrouble | None:
+    def _set(self, cards: NetworkInterfaces, address: Address, lifetime_s: int) -> _AddressFailure | None:
         try:
             card = cards.card_for(address)
             self._card_names[address] = socket.if_indextoname(card)
             cards.set(address, card, lifetime_s)
-        except (NoCard, OSError) as error:
+        except (NoInterface, OSError) as error:
             _renew(cards, address, lifetime_s)
-            return _AddressTrouble(error, boottime_s() + self._patience_s(address))
+            return _AddressFailure(error, boottime_s() + self._patience_s(address))
         with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
             self._announcer.announce(address.ip, card)
         return None
@@ -221,7 +221,7 @@ class AddressKeeper:
         is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
         return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
 
-    def _note(self, troubles: list[_AddressTrouble]) -> None:
+    def _note(self, troubles: list[_AddressFailure]) -> None:
         earlier = self._trouble
         if not troubles:
             self._trouble = None
@@ -235,10 +235,10 @@ class AddressKeeper:
             logger.debug("waiting %.0f s for the network", max(0, worst.counts_at_s - boottime_s()))
             self._trouble = worst
         else:
-            self._trouble = _AddressTrouble(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
+            self._trouble = _AddressFailure(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
 
 
-def _renew(cards: Cards, address: Address, lifetime_s: int) -> None:
+def _renew(cards: NetworkInterfaces, address: Address, lifetime_s: int) -> None:
     """Give an address this lifetime wherever it is, and add it nowhere."""
     for entry in cards.entries_of(address):
         with suppress(OSError):  # its card has gone

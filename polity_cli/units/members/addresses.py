@@ -16,7 +16,7 @@ _EXAMPLE = "give a free address, such as 10.0.0.100 or fd00::100/64"
 _CARD_NAME = re.compile(r"[^\s/:]{1,15}")
 
 
-class NoCard(Unfit):
+class NoInterface(Unfit):
     """No card can carry an address just now. That says nothing against the node once its network is back."""
 
 
@@ -44,7 +44,7 @@ class Address:
 
     def present(self) -> list[Assigned]:
         """Return the kernel's entries of this address. Raises OSError."""
-        return Cards([self]).entries_of(self)
+        return NetworkInterfaces([self]).entries_of(self)
 
     def remove(self) -> None:
         """Remove this address from all cards. Only `present` tells whether that has worked."""
@@ -77,14 +77,14 @@ def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Addres
 def remove_all(addresses: Collection[Address]) -> None:
     """Remove these addresses from all cards. Only another reading tells whether that has worked."""
     with suppress(OSError):
-        cards = Cards(addresses)
+        cards = NetworkInterfaces(addresses)
         for address in addresses:
             for entry in cards.entries_of(address):
                 with suppress(OSError):  # it may just have expired
                     interfaces.unassign(entry)
 
 
-class Cards:
+class NetworkInterfaces:
     """One reading of the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
 
     def __init__(self, floating: Collection[Address]) -> None:
@@ -119,16 +119,18 @@ class Cards:
         return True
 
     def card_for(self, address: Address) -> int:
-        """Return the index of the address's card, which has a link. Raises NoCard, OSError."""
+        """Return the index of the address's card, which has a link. Raises NoInterface, OSError."""
         card = _named_card(address) if address.card_name else self._card_of_subnet(address)
         if not interfaces.has_link(card):
-            raise NoCard(f"{socket.if_indextoname(card)} has no link for {address}", hint="check its cable")
+            raise NoInterface(
+                f"{socket.if_indextoname(card)} has no link for {address}", hint="check its cable"
+            )
         return card
 
     def _card_of_subnet(self, address: Address) -> int:
         near = self.near(address)
         if not near:
-            raise NoCard(
+            raise NoInterface(
                 f"no network card has the subnet of {address}",
                 hint="`ip address` shows the subnets. For another subnet, name the card with --interface",
             )
@@ -176,6 +178,6 @@ def _named_card(address: Address) -> int:
     try:
         return socket.if_nametoindex(address.card_name)
     except OSError:
-        raise NoCard(
+        raise NoInterface(
             f"there is no network card {address.card_name} for {address}", hint="`ip link` shows the cards"
         ) from None

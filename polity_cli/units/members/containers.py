@@ -108,7 +108,7 @@ class Container(NamedTuple):
             raise Unfit(f"{self.engine} does not tell whether {self.name} runs") from error
 
 
-class Sighting(Enum):
+class ContainerState(Enum):
     NONE = auto()
     """The unit has no container that could end without it."""
     RUNS = auto()
@@ -125,32 +125,32 @@ class ContainerWatch:
         self._tasks: set[Container] = set()
         """Those that their unit has run to their end."""
 
-    def sight(self, state: State) -> Sighting:
+    def sight(self, state: State) -> ContainerState:
         """Return what has become of the container of this unit."""
         container = Container.of(state)
         has_left_it = is_up(state) and state["SubState"] == SubState.EXITED
         if container is None or container in self._tasks or not has_left_it:
-            return Sighting.NONE
+            return ContainerState.NONE
         pid, started = self._processes.get(container, (0, ""))
         if started and start_time(pid) == started:
-            return Sighting.RUNS
+            return ContainerState.RUNS
         try:
             if not container.presence():
                 return self._judge_absence(container, state)
         except Unfit:
-            return Sighting.UNKNOWN
+            return ContainerState.UNKNOWN
         pid = container.pid()
         self._processes[container] = (pid, start_time(pid))
-        return Sighting.RUNS
+        return ContainerState.RUNS
 
-    def _judge_absence(self, container: Container, state: State) -> Sighting:
+    def _judge_absence(self, container: Container, state: State) -> ContainerState:
         if not is_unchanged(state):
-            return Sighting.UNKNOWN
+            return ContainerState.UNKNOWN
         was_seen_running = container in self._processes
         if was_seen_running or _detaches(state):
-            return Sighting.ENDED
+            return ContainerState.ENDED
         self._tasks.add(container)
-        return Sighting.NONE
+        return ContainerState.NONE
 
 
 def _detaches(state: State) -> bool:

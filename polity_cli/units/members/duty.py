@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from polity_cli.units.members.snapshot import Patrol, UnitSnapshot
+from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot
 
 
-class Duty(Enum):
+class ResourceGoal(Enum):
     LEAVE = auto()
     """Change nothing."""
     PATROL = auto()
@@ -26,10 +26,10 @@ class Start(NamedTuple):
     """The verb of `systemctl`, and its options."""
 
 
-class MemberWish(NamedTuple):
+class ResourceRequest(NamedTuple):
     """What one step of the supervisor wants of the members."""
 
-    duty: Duty = Duty.LEAVE
+    duty: ResourceGoal = ResourceGoal.LEAVE
 
     # For RUN
     turns: frozenset[str] | None = None
@@ -60,12 +60,12 @@ class StopFacts(NamedTuple):
 
 
 class MemberFacts(NamedTuple):
-    duty: Duty
+    duty: ResourceGoal
     now_s: float
     """By `time.monotonic`, which is systemd's clock."""
     snapshot: UnitSnapshot | None
     """The latest under RUN. Under STOP, how the term has left the units."""
-    patrol: Patrol | None
+    patrol: StandbySnapshot | None
     """The latest under PATROL."""
     stop: StopFacts
     is_current: bool
@@ -74,7 +74,7 @@ class MemberFacts(NamedTuple):
     """Whether systemd, an engine or a disk has long kept a snapshot waiting."""
     are_addresses_set: bool
     cleared: str
-    """The service of `MemberWish.remains`, once it can start again."""
+    """The service of `ResourceRequest.remains`, once it can start again."""
     refusals: Mapping[str, str]
     """The error of each unit whose latest start systemd has refused."""
     restarts: Mapping[str, int]

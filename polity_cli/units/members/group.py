@@ -22,14 +22,14 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.duty import Duty, MemberFacts, MemberWish, Start, StopFacts
+from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start, StopFacts
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
-from polity_cli.units.members.snapshot import Patrol, UnitSnapshot, tried_s
+from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot, tried_s
 from polity_cli.units.members.snapshot_reader import SnapshotReader
 from polity_cli.units.members.unit_watcher import UnitWatcher
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 _REFUSED_S = 1.0
 """Before a start that systemd has refused is tried again. Each attempt costs three processes."""
@@ -42,14 +42,14 @@ class _MemberFinding(NamedTuple):
 
     request: Stop | None = None
     snapshot: UnitSnapshot | None = None
-    patrol: Patrol | None = None
+    patrol: StandbySnapshot | None = None
     cleared: str = ""
 
 
-class _MemberShift:
+class _ResourceGoalPeriod:
     """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
 
-    def __init__(self, wish: MemberWish) -> None:
+    def __init__(self, wish: ResourceRequest) -> None:
         self.wish = wish
         self.over = Stop()
         self.request = Stop(self.over)
@@ -66,7 +66,7 @@ class _MemberShift:
 class Group:
     """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
 
-    def __init__(self, tie: Tie, definition: Definition, wake: Callable[..., object]) -> None:
+    def __init__(self, tie: ManagedService, definition: Definition, wake: Callable[..., object]) -> None:
         self.on_patrol: Callable[[], object] = lambda: None
         """Is called after each search for strays, in the thread that makes it."""
         self._tie = tie
@@ -77,7 +77,7 @@ class Group:
         self._snapshots = SnapshotReader(self._members, self._watcher)
         self._restarts = Restarts(f"{tie.runtime_folder}/restarts")
         self._wake = wake
-        self._shift = _MemberShift(MemberWish())
+        self._shift = _ResourceGoalPeriod(ResourceRequest())
         self._starting = threading.Lock()
         """A start must not follow the last snapshot of a stop."""
         self._thread: Future[None] = run_in_thread("polity units", self._serve)
@@ -113,7 +113,7 @@ class Group:
             restarts=self._restarts.counts(),
         )
 
-    def apply(self, wish: MemberWish, environment: Mapping[str, str]) -> None:
+    def apply(self, wish: ResourceRequest, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
         if wish.duty is not self._shift.wish.duty:
             self._begin_shift(wish, environment)
@@ -160,22 +160,22 @@ class Group:
             else:
                 os.unlink(self._tie.stopped_file)
 
-    def _begin_shift(self, wish: MemberWish, environment: Mapping[str, str]) -> None:
-        if wish.duty is Duty.RUN:
+    def _begin_shift(self, wish: ResourceRequest, environment: Mapping[str, str]) -> None:
+        if wish.duty is ResourceGoal.RUN:
             self._give_permit(environment)
         earlier = self._shift
-        self._shift = _MemberShift(wish)
+        self._shift = _ResourceGoalPeriod(wish)
         earlier.over.set()
         if earlier.removal is not None:
             earlier.removal.close()
-        if wish.duty in (Duty.PATROL, Duty.LET_GO):
+        if wish.duty in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
             _unlink(self._tie.members_file)
-        if wish.duty is Duty.LET_GO:
+        if wish.duty is ResourceGoal.LET_GO:
             self.addresses.leave()
-        if wish.duty is Duty.STOP:
+        if wish.duty is ResourceGoal.STOP:
             self._begin_stop(self._shift, earlier.wish.since_s)
 
-    def _begin_stop(self, shift: _MemberShift, since_s: float) -> None:
+    def _begin_stop(self, shift: _ResourceGoalPeriod, since_s: float) -> None:
         def note_last_states(states: Mapping[str, systemd.State]) -> None:
             shift.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
             self._wake()
@@ -201,7 +201,7 @@ class Group:
                 members.set_turn(unit, may_start=False)
         files.replace(self._tie.permit, _environment_file(environment), 0o644)
 
-    def _set_turns(self, shift: _MemberShift, turns: frozenset[str]) -> None:
+    def _set_turns(self, shift: _ResourceGoalPeriod, turns: frozenset[str]) -> None:
         if turns == shift.turns:
             return
         shift.turns = None
@@ -219,16 +219,16 @@ class Group:
     def _serve(self) -> None:
         while True:
             shift = self._shift
-            if shift.wish.duty is Duty.RUN:
+            if shift.wish.duty is ResourceGoal.RUN:
                 self._snapshots = SnapshotReader(self._members, self._watcher)
                 self._keep_looking(shift, partial(self._look_at_work, shift))
-            elif shift.wish.duty is Duty.PATROL:
+            elif shift.wish.duty is ResourceGoal.PATROL:
                 self._members.reset_failed()
                 self._keep_looking(shift, partial(self._patrol, shift))
             else:
                 shift.over.wait()
 
-    def _keep_looking(self, shift: _MemberShift, read: Callable[[], _MemberFinding]) -> None:
+    def _keep_looking(self, shift: _ResourceGoalPeriod, read: Callable[[], _MemberFinding]) -> None:
         while not shift.over.is_set():
             request = shift.request
             shift.asked_s = min(shift.asked_s, monotonic())
@@ -247,7 +247,7 @@ class Group:
                     self._wake()
             self._watcher.wait(request)
 
-    def _start(self, shift: _MemberShift, start: Start) -> None:
+    def _start(self, shift: _ResourceGoalPeriod, start: Start) -> None:
         logger.debug("%s: asks systemd for a %s", start.unit, start.words[0])
         if shift.refusals.pop(start.unit, None):
             shift.over.wait(_REFUSED_S)
@@ -261,18 +261,20 @@ class Group:
             logger.warning("%s cannot be started: %s", start.unit, error)
             shift.refusals[start.unit] = str(error)
 
-    def _look_at_work(self, shift: _MemberShift) -> _MemberFinding:
+    def _look_at_work(self, shift: _ResourceGoalPeriod) -> _MemberFinding:
         snapshot = self._snapshots.look(shift.wish.since_s)
         unit = shift.wish.remains
         if unit and snapshot.has_crashed(unit) and self._members.end_remains(unit, snapshot.states[unit]):
             return _MemberFinding(snapshot=snapshot, cleared=unit)
         return _MemberFinding(snapshot=snapshot)
 
-    def _patrol(self, shift: _MemberShift) -> _MemberFinding:
-        patrol = Patrol()
+    def _patrol(self, shift: _ResourceGoalPeriod) -> _MemberFinding:
+        patrol = StandbySnapshot()
         with suppress(Unfit, OSError):
             states = self._watcher.look()
-            patrol = Patrol(self._find_stray(states, shift.over), tried_s(self._members.definition, states))
+            patrol = StandbySnapshot(
+                self._find_stray(states, shift.over), tried_s(self._members.definition, states)
+            )
         is_new = shift.finding.patrol is None or not shift.finding.patrol.stray
         if patrol.stray and is_new and not shift.over.is_set():
             self._note_stray(patrol.stray)

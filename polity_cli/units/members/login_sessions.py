@@ -24,7 +24,7 @@ from polity_cli.system.systemd import State, SubState
 from polity_cli.system.unit_files import read
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.states import time_of
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 PROPERTIES = (
     *("PAMName", "MainPID", "ExecStartPost", "InactiveExitTimestampMonotonic"),
@@ -94,11 +94,11 @@ def unproven_processes(state: State) -> set[int]:
     return set()
 
 
-def flaws(state: State) -> Iterator[Flaw]:
+def flaws(state: State) -> Iterator[ServiceProblem]:
     """Yield a flaw while a service seems to have processes that polity would not end. Raises OSError."""
     if pids := unproven_processes(state):
         unit = state["Id"]
-        yield Flaw(
+        yield ServiceProblem(
             Effect.UNGUARDED,
             f"{unit} seems to have left {processes.describe([min(pids)])} in a login session, where polity "
             "cannot end it",

@@ -21,8 +21,8 @@ from polity_cli.units.members.kinds.interface import MemberKind, related
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
-from polity_cli.units.members.sight import Sight
-from polity_cli.units.tie import Tie
+from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.tie import ManagedService
 
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
@@ -39,7 +39,7 @@ _PROPERTIES = (
 
 
 class Members:
-    def __init__(self, tie: Tie, definition: Definition) -> None:
+    def __init__(self, tie: ManagedService, definition: Definition) -> None:
         self.tie = tie
         self.definition = definition
         self.addresses = addresses_of(definition.addresses, definition.interfaces)
@@ -107,7 +107,7 @@ class Members:
         self._mounts = {}
         self._kinds = {}
 
-    def sight(self, name: str, state: State) -> Sight:
+    def sight(self, name: str, state: State) -> ResourceObservation:
         """Return what systemd's state does not tell of a unit, and note what its stop must check."""
         return self.kind(name, state).sight(self, state)
 

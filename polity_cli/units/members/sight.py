@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 
-class Sight(NamedTuple):
+class ResourceObservation(NamedTuple):
     """Both texts are empty if nothing speaks against systemd's word."""
 
     lost: str = ""

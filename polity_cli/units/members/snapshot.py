@@ -7,7 +7,7 @@ from polity_cli.system.systemd import ActiveState, State, is_down, names_in
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.parts import STARTS
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.states import awaits_restart, is_dying, is_running, is_task, time_of
 
 
@@ -17,7 +17,7 @@ class UnitSnapshot(NamedTuple):
     definition: Definition
     states: Mapping[str, State]
     """Of the named units and their followers."""
-    sights: Mapping[str, Sight]
+    sights: Mapping[str, ResourceObservation]
     jobs: Mapping[str, str]
     """What is queued for each named service that is not down, such as start or stop."""
     failed_needs: Mapping[str, str]
@@ -118,7 +118,7 @@ def _recurs(follower: State) -> bool:
     return is_task(follower) or int(follower["NRestarts"] or 0) > 0
 
 
-class Patrol(NamedTuple):
+class StandbySnapshot(NamedTuple):
     """The snapshot of a node on which no member should be."""
 
     stray: str = ""

@@ -9,7 +9,7 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units import job_lock
 from polity_cli.units.members.members import Members
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import awaits_restart, is_running, is_up, stop_began_s, time_of
 from polity_cli.units.members.unit_watcher import UnitWatcher
@@ -33,7 +33,7 @@ class SnapshotReader:
         self._job_until_s = 0.0
 
     def look(self, since_s: float) -> UnitSnapshot:
-        """Look at the units. For `since_s`, see `MemberWish`. Raises Unfit, OSError."""
+        """Look at the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
         began_s = monotonic()
         job_before_s = self._look_for_job()
         states = self._watcher.look()
@@ -49,7 +49,7 @@ class SnapshotReader:
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
-        sights = dict.fromkeys(states, Sight())
+        sights = dict.fromkeys(states, ResourceObservation())
         latest = self._latest
         if latest is None or latest.states != states:
             jobs = self._jobs(states)

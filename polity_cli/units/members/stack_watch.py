@@ -9,7 +9,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.systemd import State, SubState
 from polity_cli.units.members.containers import is_unchanged, start_time
 from polity_cli.units.members.engines import Throttle
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stacks import LABEL, Stack, StackContainer
 from polity_cli.units.members.states import is_up, time_of
 
@@ -27,7 +27,7 @@ class StackWatch:
 
     def _forget(self) -> None:
         self._invocation = ""
-        self._latest = Sight()
+        self._latest = ResourceObservation()
         self._lost_since_s = inf
         self._expected: set[str] = set()
         """The services that were seen to run, and not to finish."""
@@ -37,11 +37,11 @@ class StackWatch:
         """The start time of each container's first process."""
         self._throttle.expire()
 
-    def sight(self, stack: Stack, state: State) -> Sight:
+    def sight(self, stack: Stack, state: State) -> ResourceObservation:
         """Return what has become of the unit's containers. Raises Unfit."""
         if not is_up(state):  # also during a reload, which may change the set of services
             self._forget()
-            return Sight()
+            return ResourceObservation()
         if state["InvocationID"] != self._invocation:
             self._forget()
             self._invocation = state["InvocationID"]
@@ -53,23 +53,25 @@ class StackWatch:
         self._lost_since_s = min(self._lost_since_s, monotonic())
         if monotonic() >= self._lost_since_s + _REPLACEMENT_S and is_unchanged(state):
             return self._latest
-        return Sight(doubt=self._latest.lost)
+        return ResourceObservation(doubt=self._latest.lost)
 
     def _are_all_alive(self) -> bool:
         return all(started and start_time(pid) == started for pid, started in self._processes.items())
 
-    def _ask(self, stack: Stack, state: State) -> Sight:
+    def _ask(self, stack: Stack, state: State) -> ResourceObservation:
         self._throttle.expire()
         try:
             sight = self.judge(stack, state)
         except Unfit as error:
-            is_still_well = self._latest == Sight() and self._processes and self._are_all_alive()
-            return Sight() if is_still_well else Sight(doubt=str(error))
+            is_still_well = (
+                self._latest == ResourceObservation() and self._processes and self._are_all_alive()
+            )
+            return ResourceObservation() if is_still_well else ResourceObservation(doubt=str(error))
         if not sight.lost:
             self._throttle.note_answer()
         return sight
 
-    def judge(self, stack: Stack, state: State) -> Sight:
+    def judge(self, stack: Stack, state: State) -> ResourceObservation:
         """Return what the engine says now of a unit that is up. Raises Unfit."""
         unit = state["Id"]
         containers = stack.containers()
@@ -77,9 +79,9 @@ class StackWatch:
         self._processes = {container.pid: start_time(container.pid) for container in running}
         self._expected.update(container.service for container in running)
         if removed := self._expected - {container.service for container in containers}:
-            return Sight(lost=f"the container for {min(removed)} of {unit} was removed")
+            return ResourceObservation(lost=f"the container for {min(removed)} of {unit} was removed")
         if not containers:
-            return Sight(doubt=f"polity finds no container of {unit}")
+            return ResourceObservation(doubt=f"polity finds no container of {unit}")
         doubt = ""
         for container in containers:
             if container in running or not self._is_of_this_start(container, state):
@@ -90,11 +92,15 @@ class StackWatch:
             elif self._has_finished(stack, container, containers):
                 self._expected.discard(container.service)
             else:
-                return Sight(lost=f"{subject} has ended with status {container.exit_code}")
+                return ResourceObservation(lost=f"{subject} has ended with status {container.exit_code}")
         if running or doubt or _has_waited_for_all(stack, state):
-            return Sight(doubt=doubt)
+            return ResourceObservation(doubt=doubt)
         idle = f"no container of {unit} runs"
-        return Sight(lost=idle) if state["SubState"] == SubState.EXITED else Sight(doubt=idle)
+        return (
+            ResourceObservation(lost=idle)
+            if state["SubState"] == SubState.EXITED
+            else ResourceObservation(doubt=idle)
+        )
 
     def _is_of_this_start(self, container: StackContainer, state: State) -> bool:
         """Return False for what earlier starts have left, such as a service that the file has no more."""

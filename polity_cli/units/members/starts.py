@@ -17,7 +17,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from polity_cli.system.systemd import ActiveState, is_down
-from polity_cli.units.members.duty import Duty, MemberFacts, MemberWish, Start
+from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start
 from polity_cli.units.members.judge import (
     UnitEnding,
     UnitVerdict,
@@ -83,7 +83,7 @@ class StartProgress(NamedTuple):
 
 class StartStep(NamedTuple):
     progress: StartProgress
-    wish: MemberWish = MemberWish(Duty.RUN)
+    wish: ResourceRequest = ResourceRequest(ResourceGoal.RUN)
     end: UnitVerdict | None = None
     """Why the term must end."""
     warning: str = ""
@@ -138,7 +138,8 @@ def _with_turns(step: StartStep, snapshot: UnitSnapshot, but: Iterable[str] = ()
 
 def _starting(progress: StartProgress, start: Start, since_s: float) -> StartStep:
     return StartStep(
-        progress.marked(start.unit, Stage.STARTED, since_s), MemberWish(Duty.RUN, starts=(start,))
+        progress.marked(start.unit, Stage.STARTED, since_s),
+        ResourceRequest(ResourceGoal.RUN, starts=(start,)),
     )
 
 
@@ -158,7 +159,7 @@ def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
             progress = progress.marked(unit, Stage.STARTED, time_of(state, "Condition"))
         if is_up(state):
             starts += _missing_followers(unit, snapshot)
-    return StartStep(progress, MemberWish(Duty.RUN, starts=tuple(starts)))
+    return StartStep(progress, ResourceRequest(ResourceGoal.RUN, starts=tuple(starts)))
 
 
 def _was_stopped_since(unit: str, since_s: float, snapshot: UnitSnapshot) -> bool:
@@ -192,7 +193,7 @@ def _judge(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) 
     if verdict is not None:
         return _after(verdict, progress._replace(suspects=frozenset()), snapshot, facts)
     if progress.suspects:
-        return StartStep(progress, MemberWish(Duty.RUN, looks_again=True))
+        return StartStep(progress, ResourceRequest(ResourceGoal.RUN, looks_again=True))
     if not facts.are_addresses_set or _stopped_services(progress, snapshot):
         return StartStep(progress)
     return _start_next(progress, snapshot, facts)
@@ -247,7 +248,7 @@ def _after(
     if count >= limit:
         return StartStep(progress, end=_with_count(verdict, count))
     warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
-    wish = MemberWish(Duty.RUN, crashed=unit, looks_again=True)
+    wish = ResourceRequest(ResourceGoal.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
         leaders = [leader for leader in progress.marks if is_up(snapshot.states[leader])]
         missing = [start for leader in leaders for start in _missing_followers(leader, snapshot)]
@@ -271,7 +272,7 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
             if is_up(state):
                 continue
         elif snapshot.has_crashed(unit) and facts.cleared != unit:
-            return StartStep(progress, MemberWish(Duty.RUN, remains=unit))
+            return StartStep(progress, ResourceRequest(ResourceGoal.RUN, remains=unit))
         elif snapshot.has_crashed(unit) or (is_down(state) and not snapshot.services_below(unit)):
             # Any start after the one in the snapshot will do, since a socket or a person may be quicker.
             seen_s = max(time_of(state, event) for event in ("Condition", "ActiveEnter", "InactiveEnter"))
@@ -317,7 +318,7 @@ def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, 
     state = snapshot.states[unit]
     if awaits_restart(state) and snapshot.jobs.get(unit) == "start":  # it would wait for RestartSec=
         return StartStep(
-            progress, MemberWish(Duty.RUN, starts=(Start(unit, (*_RESTART, "--job-mode=fail")),))
+            progress, ResourceRequest(ResourceGoal.RUN, starts=(Start(unit, (*_RESTART, "--job-mode=fail")),))
         )
     asked_s = time_of(state, "Condition")
     was_skipped = is_down(state) and not state["Job"] and state["ConditionResult"] == "no"

@@ -29,14 +29,14 @@ _NOT_COPIED = re.compile(
 )
 
 
-class Debt(NamedTuple):
+class PendingStopCommands(NamedTuple):
     """The settings whose commands have not succeeded. Unless they `must_succeed`, one more try is enough."""
 
     keys: tuple[str, ...]
     must_succeed: bool
 
 
-def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) -> Debt | None:
+def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) -> PendingStopCommands | None:
     """Return the stop commands that a service which is down still owes.
 
     A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
@@ -50,14 +50,14 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
         return None
     is_work_out_of_sight = state["Type"] == ServiceType.ONESHOT or (uses_engine(state) and container is None)
     if is_work_out_of_sight:
-        return Debt(keys, must_succeed=True)
+        return PendingStopCommands(keys, must_succeed=True)
     is_dead = _has_crashed(state) or was_main_killed(state)
     if is_dead and state["Type"] in _DAEMONS:
         return None
     # ExecStopPost= never finds a daemon, so that is no excuse for it.
     if keys == ("ExecStop",) and state["Type"] in _DAEMONS and _has_main_failed(state):
-        return Debt(keys, must_succeed=False)
-    return Debt(keys, must_succeed=not (is_dead or was_killed or is_sick))
+        return PendingStopCommands(keys, must_succeed=False)
+    return PendingStopCommands(keys, must_succeed=not (is_dead or was_killed or is_sick))
 
 
 def _are_settled(commands: str, container: Container | ComposeCommand | None) -> bool:
@@ -88,7 +88,7 @@ def helper_of(unit: str) -> str:
     return f"polity-stop-{unit}"
 
 
-def run(state: State, debt: Debt) -> None:
+def run(state: State, debt: PendingStopCommands) -> None:
     """Run the commands as a copy of the unit, which has its user and environment. Raises Unfit, OSError."""
     helper = helper_of(state["Id"])
     path = f"{systemd.unit_folder('/run/systemd/system')}/{helper}"
@@ -99,7 +99,7 @@ def run(state: State, debt: Debt) -> None:
         os.unlink(path)
 
 
-def _helper_text(state: State, debt: Debt) -> str:
+def _helper_text(state: State, debt: PendingStopCommands) -> str:
     """Return a oneshot unit with the service's settings, which starts what the service's stop would."""
     unit = state["Id"]
     settings = systemd.settings(unit, "Service")

@@ -40,7 +40,7 @@ class StopSteps:
         self.is_forgiven = False
         self.attempts: dict[tuple[str, str], StopAttempt] = {}
         """The latest, by unit and action."""
-        self.debts: dict[str, stop_commands.Debt] = {}
+        self.debts: dict[str, stop_commands.PendingStopCommands] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
         self.termed_s: dict[str, float] = {}
         """When polity first sent TERM for each unit."""

@@ -16,7 +16,7 @@ from polity_cli.system.ethernet import IP
 from polity_cli.system.interfaces import Assigned
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.addresses import Address, Cards, addresses_of
+from polity_cli.units.members.addresses import Address, NetworkInterfaces, addresses_of
 
 _MOST_REPORTED = 64
 """A report cuts a longer list of members short."""
@@ -37,7 +37,7 @@ class _OtherHolder(NamedTuple):
 def check_here(definition: Definition) -> None:
     """Raise BadInput if this machine needs one of the addresses, and Unfit if one has no card."""
     addresses = addresses_of(definition.addresses, definition.interfaces)
-    cards = Cards(addresses)
+    cards = NetworkInterfaces(addresses)
     for address in addresses:
         if any(cards.is_first_of_subnet(entry) for entry in _set_by_others(cards, address)):
             raise _fixed(address)
@@ -50,7 +50,7 @@ def check_here(definition: Definition) -> None:
 def check_network(session: Session, definition: Definition, timeout_s: float) -> list[str]:
     """Raise BadInput if a machine other than the role's holder has an address. Returns warnings."""
     addresses = addresses_of(definition.addresses, definition.interfaces)
-    cards = Cards(addresses)
+    cards = NetworkInterfaces(addresses)
     node_ips = _node_ips(session)
     warnings = []
     by_card = defaultdict(list)
@@ -82,7 +82,9 @@ def _check_card(session: Session, role: str, card: int, addresses: list[Address]
 
 def _find_conflict(card: int, addresses: list[Address], holder: _OtherHolder | None) -> BadInput | None:
     own_ips = [
-        own.address.ip for own in Cards(addresses).own if own.card == card and own.address.version == 4
+        own.address.ip
+        for own in NetworkInterfaces(addresses).own
+        if own.card == card and own.address.version == 4
     ]
     holder_ips = [holder.ip] if holder is not None and holder.ip is not None else []
     answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], card)
@@ -120,7 +122,7 @@ def _node_ips(session: Session) -> dict[str, IP]:
     return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
 
 
-def _set_by_others(cards: Cards, address: Address) -> list[Assigned]:
+def _set_by_others(cards: NetworkInterfaces, address: Address) -> list[Assigned]:
     """Return the entries that no supervisor has set. Earlier versions set theirs without the mark."""
     entries = cards.entries_of(address)
     return [entry for entry in entries if not entry.is_floating and (entry.is_permanent or entry.has_route)]

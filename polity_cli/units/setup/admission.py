@@ -28,7 +28,7 @@ from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
-from polity_cli.units.tie import Tie, tie_of_role, ties_with
+from polity_cli.units.tie import ManagedService, tie_of_role, ties_with
 from polity_cli.wire.fence import Fence
 
 _POLL_S = 0.1
@@ -64,7 +64,7 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
 class Admitted(NamedTuple):
     """`definition` has its role, and the units by the names that systemd gives them."""
 
-    tie: Tie
+    tie: ManagedService
     definition: Definition
     states: dict[str, State]
 
@@ -97,10 +97,10 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
         _check_addresses(definition)
 
 
-def _check_parts_are_free(tie: Tie, states: Mapping[str, State]) -> None:
+def _check_parts_are_free(tie: ManagedService, states: Mapping[str, State]) -> None:
     """Raise BadInput if a unit would get the guards of two ties, which have the same file."""
     parts = [part for state in states.values() for part in parts_of(state)]
-    others = [other for other in Tie.all() if other != tie]
+    others = [other for other in ManagedService.all() if other != tie]
     for unit in (*states, *parts):
         drop_in = read(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}")
         for other in others:
@@ -111,7 +111,7 @@ def _check_parts_are_free(tie: Tie, states: Mapping[str, State]) -> None:
                 )
 
 
-def check_fence(tie: Tie, definition: Definition) -> None:
+def check_fence(tie: ManagedService, definition: Definition) -> None:
     """Raise Unfit if the line would newly rely on a fence that is known not to work here."""
     if definition.fence != tie.definition().fence:
         fence_of(tie, definition).check_new()
@@ -123,7 +123,7 @@ def _check_addresses(definition: Definition) -> None:
     address_conflicts.check_here(definition)
 
 
-def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[Tie, Definition]:
+def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[ManagedService, Definition]:
     """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
 
     A tie keeps its name when its members change. Its role depends on the line alone. The line may
@@ -134,7 +134,9 @@ def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[T
             raise BadInput(f"{unit} is both named and dropped", hint="give it only once")
     has_default_role = not definition.role
     if has_default_role:
-        definition = definition._replace(role=Tie.named_after(definition).stem.removesuffix(".mount"))
+        definition = definition._replace(
+            role=ManagedService.named_after(definition).stem.removesuffix(".mount")
+        )
     known = ties_with(*definition.members)
     of_role = tie_of_role(definition.role)
     if of_role is not None and of_role not in known:
@@ -142,7 +144,7 @@ def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[T
             raise _taken(of_role)
         known = [of_role]
     if not known:
-        return Tie.new_for(definition), definition
+        return ManagedService.new_for(definition), definition
     tie = of_role or known[0]
     for other in known:
         if other != tie:
@@ -159,9 +161,9 @@ def _replaces_all(before: Definition, after: Definition, dropped: Collection[str
     return bool(after.addresses)
 
 
-def _check_no_unfinished_drop(tie: Tie, definition: Definition) -> None:
+def _check_no_unfinished_drop(tie: ManagedService, definition: Definition) -> None:
     """Raise BadInput if another supervisor still runs a member that its file has no more."""
-    others = [other for other in Tie.all() if other != tie]
+    others = [other for other in ManagedService.all() if other != tie]
     for other, line in lines_in_force(others).items():
         running = line.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
@@ -171,7 +173,7 @@ def _check_no_unfinished_drop(tie: Tie, definition: Definition) -> None:
             )
 
 
-def _taken(other: Tie) -> BadInput:
+def _taken(other: ManagedService) -> BadInput:
     definition = other.definition()
     return BadInput(
         f"{definition.text} has the role {definition.role} already",
@@ -205,7 +207,7 @@ def _check_role_kept(before: Definition, after: Definition, *, has_default_role:
 
 
 def check_cluster(
-    session: Session, tie: Tie, definition: Definition, interruption: Stop, timeout_s: float
+    session: Session, tie: ManagedService, definition: Definition, interruption: Stop, timeout_s: float
 ) -> list[str]:
     """Raise PolityError unless the other nodes allow this line. Returns warnings.
 
@@ -229,7 +231,7 @@ def check_cluster(
     return warnings
 
 
-def _check_home(session: Session, tie: Tie, definition: Definition) -> list[str]:
+def _check_home(session: Session, tie: ManagedService, definition: Definition) -> list[str]:
     """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
     home = definition.prefer
     if home is None:
@@ -244,9 +246,9 @@ def _check_home(session: Session, tie: Tie, definition: Definition) -> list[str]
     raise BadInput(problem, hint=f"give --prefer one of {', '.join(sorted(nodes))}, or let {home} join first")
 
 
-def _changed_lasting_members(tie: Tie, definition: Definition) -> list[str]:
+def _changed_lasting_members(tie: ManagedService, definition: Definition) -> list[str]:
     """Return the new and the dropped members that a node whose line lacks them would leave behind."""
-    if tie not in Tie.all():
+    if tie not in ManagedService.all():
         return []
     changed = set(tie.definition().units) ^ set(definition.units)
     states = inspection.look(sorted(changed))

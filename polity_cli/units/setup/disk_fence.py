@@ -13,7 +13,7 @@ from polity_cli.system.manual import manual_page
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.storage.registry import storage_of
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.fence import Fence
 
 _BY_HAND = f'See "Freeing a disk" in {manual_page("disk-fence.md")}.'
@@ -41,7 +41,7 @@ def _risks_without_fence(definition: Definition) -> list[str]:
     return []
 
 
-def leave(line: Line, definition: Definition, *, had_fence: bool) -> str:
+def leave(line: SupervisorCommand, definition: Definition, *, had_fence: bool) -> str:
     """Free the storage if no other node has the fence. Returns sentences on that, if there is any news.
 
     Call this once the node's own report shows the change. So of several changes at once, one sees no other.
@@ -83,7 +83,7 @@ def _why_keep(session: Session, role: str) -> str:
 
 def prove_refusal(node: str) -> list[str]:
     """Raise PolityError unless the storage of each role for which this node stands by refuses it."""
-    ties = [tie for tie in Tie.all() if tie.definition().fence == Fence.DISK]
+    ties = [tie for tie in ManagedService.all() if tie.definition().fence == Fence.DISK]
     standing_by = [tie for tie in ties if not state_of(tie).may_have_work]
     if not standing_by:
         raise StillWorking(

@@ -11,7 +11,7 @@ from polity_cli.units import watchdog_owner
 from polity_cli.units.fences import watchdog, watchdog_devices
 from polity_cli.units.fences.watchdog_devices import Device
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 
 def check_node_is_spare(session: Session, deadline: Deadline) -> None:
@@ -21,7 +21,7 @@ def check_node_is_spare(session: Session, deadline: Deadline) -> None:
         raise StillWorking(f"nothing was tried: {session.node} is not drained", hint=hint)
     tenures = session.holders(deadline=deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
-    supervisors = map(state_of, Tie.all())
+    supervisors = map(state_of, ManagedService.all())
     if has_run or watchdog_owner.claims() or any(found.may_have_work for found in supervisors):
         raise StillWorking(f"nothing was tried: {session.node} still has work", hint=hint)
 

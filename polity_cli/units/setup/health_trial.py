@@ -11,20 +11,20 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.setup.plan import TiePlan, Way
+from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _DECISIVE_OPTIONS = ("health-cmd", "health-timeout")
 _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
-def is_due(tie: Tie, line: Line, plan: TiePlan) -> bool:
+def is_due(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> bool:
     """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
     if line.value("health-cmd") is None:
         return False
     if not plan.holds:
-        return plan.way is Way.ADOPT
+        return plan.way is ApplyMethod.ADOPT
     old = state_of(tie).line
     if all(old.value(name) == line.value(name) for name in _DECISIVE_OPTIONS):
         return False
@@ -32,7 +32,9 @@ def is_due(tie: Tie, line: Line, plan: TiePlan) -> bool:
     return all(unit["ActiveState"] in (ActiveState.ACTIVE, ActiveState.RELOADING) for unit in units)
 
 
-def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: TiePlan) -> list[str]:
+def run(
+    session: Session, tie: ManagedService, job: Job, definition: Definition, plan: ServicePlan
+) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
     The check may ask a member that is yet to start. An adoption, or a line with a start period for that
@@ -50,13 +52,13 @@ def run(session: Session, tie: Tie, job: Job, definition: Definition, plan: TieP
     running = {member.partition("/")[0] for member in plan.running}
     missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
     if missing and not cannot_run(failure):
-        if plan.way is Way.ADOPT or job.health.start_period_s:
+        if plan.way is ApplyMethod.ADOPT or job.health.start_period_s:
             return [f"{failure}. Unless it passes once {missing} is there, polity will stop the service"]
         hint += f". If it needs {missing}, first give this line without its health check"
     raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
 
 
-def _role_variables(session: Session, tie: Tie, job: Job) -> dict[str, str]:
+def _role_variables(session: Session, tie: ManagedService, job: Job) -> dict[str, str]:
     """Return what the supervisor tells a check about its role. Raises PolityError."""
     seat = state_of(tie).seat
     deadline = Deadline(QUERY_TIMEOUT_S)
@@ -70,7 +72,7 @@ def _role_variables(session: Session, tie: Tie, job: Job) -> dict[str, str]:
     }
 
 
-def _environment_of_unit(tie: Tie) -> dict[str, str]:
+def _environment_of_unit(tie: ManagedService) -> dict[str, str]:
     """Return the variables that systemd has given to the supervisor, or else those that each unit gets."""
     (unit,) = systemd.show([tie.supervisor], ["MainPID"])
     entries = read(f"/proc/{unit['MainPID']}/environ").split("\0")[:-1]

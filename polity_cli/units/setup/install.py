@@ -13,26 +13,26 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.members.members import Members
 from polity_cli.units.setup import reloading, stopping, uninstall
-from polity_cli.units.setup.plan import TiePlan, Way
+from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor import adoption, control
-from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.tie import Tie
+from polity_cli.units.supervisor.control import ControlCommand
+from polity_cli.units.tie import ManagedService
 
 
-def add(tie: Tie, definition: Definition, changes: FileChanges, plan: TiePlan) -> None:
+def add(tie: ManagedService, definition: Definition, changes: FileChanges, plan: ServicePlan) -> None:
     """Tie the members, and stand by. Raises Pinned, Unfit."""
     needrestart.exempt_units()
     undo = _undoing(changes)
-    if plan.way is Way.ADOPT:
+    if plan.way is ApplyMethod.ADOPT:
         _start_adopter(tie, definition, changes)
         drop_ins = {path: text for path, text in changes.written.items() if path.endswith(".conf")}
         changes = changes._replace(written=drop_ins)
-    elif plan.way in (Way.RENEW, Way.START):
+    elif plan.way in (ApplyMethod.RENEW, ApplyMethod.START):
         _prepare_start(tie, definition)
     apply(changes)
     systemd.systemctl("enable", "--", tie.supervisor)  # also reloads the units
-    if plan.way is Way.RELOAD:
+    if plan.way is ApplyMethod.RELOAD:
         _reload(tie, definition, plan, undo)
     stopping.stop_unused_fences(tie)
     (supervisor,) = systemd.show([tie.supervisor], ["ActiveState"])
@@ -49,7 +49,7 @@ def _undoing(changes: FileChanges) -> FileChanges:
     return FileChanges(present, [path for path in changes.written if path not in present])
 
 
-def _prepare_start(tie: Tie, definition: Definition) -> None:
+def _prepare_start(tie: ManagedService, definition: Definition) -> None:
     if os.path.exists(tie.supervisor_file):
         stopping.stop_supervisor(tie, reasons.CHANGED)
     else:
@@ -57,7 +57,7 @@ def _prepare_start(tie: Tie, definition: Definition) -> None:
     stopping.clear_runtime_files(tie)
 
 
-def _start_adopter(tie: Tie, definition: Definition, changes: FileChanges) -> None:
+def _start_adopter(tie: ManagedService, definition: Definition, changes: FileChanges) -> None:
     """Start the supervisor before any drop-in: systemd stops a service that is bound to an inactive unit."""
     own = FileChanges(
         {path: text for path, text in changes.written.items() if not path.endswith(".conf")}, []
@@ -80,24 +80,24 @@ def _start_adopter(tie: Tie, definition: Definition, changes: FileChanges) -> No
         raise Unfit(f"{definition.text} keeps running without a role: {error}", hint=error.hint) from None
 
 
-def _start_fence(tie: Tie, definition: Definition) -> None:
+def _start_fence(tie: ManagedService, definition: Definition) -> None:
     for unit in fence_of(tie, definition).shared_units():
         systemd.systemctl("start", "--", unit)
 
 
-def _forget_failures(tie: Tie, definition: Definition) -> None:
+def _forget_failures(tie: ManagedService, definition: Definition) -> None:
     """Reset failed units, because a failure from before the tie is no failed stop under a role."""
     for name, state in Members(tie, definition).look().items():
         if state["ActiveState"] == ActiveState.FAILED:
             systemd.systemctl("reset-failed", "--", name)
 
 
-def _reload(tie: Tie, definition: Definition, plan: TiePlan, undo: FileChanges) -> None:
+def _reload(tie: ManagedService, definition: Definition, plan: ServicePlan, undo: FileChanges) -> None:
     """Have the supervisor take up the written line. If it refuses, put the earlier files back."""
     earlier_line = state_of(tie).line
     try:
         _start_fence(tie, definition)
-        error = control.order(tie, Verb.RELOAD, Deadline(reloading.LIMIT_S))
+        error = control.order(tie, ControlCommand.RELOAD, Deadline(reloading.LIMIT_S))
     except Unfit as failure:
         error = str(failure)
     except TimeoutError:  # the order stands

@@ -19,7 +19,7 @@ from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import reloading
 from polity_cli.units.setup.supervisor_state import SupervisorState, look_at
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.view.progress import ProgressState
 from polity_cli.wire.report import STEADY_S
 
@@ -41,7 +41,9 @@ class AddResult(NamedTuple):
 class OutcomeWatcher:
     """Follows a service on this node. Create it before the change, because earlier failures do not count."""
 
-    def __init__(self, tie: Tie, definition: Definition, node: str, timeout_s: float, stop: Stop) -> None:
+    def __init__(
+        self, tie: ManagedService, definition: Definition, node: str, timeout_s: float, stop: Stop
+    ) -> None:
         self._tie = tie
         self._definition = definition
         self._role = definition.role

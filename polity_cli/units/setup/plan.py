@@ -10,10 +10,10 @@ from polity_cli.units.guards import inspection, layout
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
 from polity_cli.units.supervisor import adoption, line_change
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 
-class Way(Enum):
+class ApplyMethod(Enum):
     """How a line comes into force on this node."""
 
     START = "stop what runs, and start a supervisor"
@@ -23,10 +23,10 @@ class Way(Enum):
     RENEW = "stop the supervisor with its members, and start another"
 
 
-class TiePlan(NamedTuple):
+class ServicePlan(NamedTuple):
     """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
 
-    way: Way
+    way: ApplyMethod
     running: Sequence[str]
     cause: str = ""
     holds: bool = False
@@ -34,16 +34,19 @@ class TiePlan(NamedTuple):
     @property
     def interrupts(self) -> bool:
         """Whether members that run on this node are stopped."""
-        if self.way is Way.RELOAD and self.holds:
+        if self.way is ApplyMethod.RELOAD and self.holds:
             return bool(self.cause)
-        return bool(self.running) and self.way not in (Way.KEEP, Way.ADOPT)
+        return bool(self.running) and self.way not in (ApplyMethod.KEEP, ApplyMethod.ADOPT)
 
 
 def plan_for(
-    tie: Tie, command: Sequence[str], states: Mapping[str, State], obstacle_to_adoption: Callable[[], str]
-) -> TiePlan:
+    tie: ManagedService,
+    command: Sequence[str],
+    states: Mapping[str, State],
+    obstacle_to_adoption: Callable[[], str],
+) -> ServicePlan:
     """Choose the way that stops the least. Raises PolityError."""
-    line = Line.of(command)
+    line = SupervisorCommand.of(command)
     running = _running(line.values("ip"), states)
     supervisor = state_of(tie)
     if supervisor.is_active and not supervisor.has_let_go:
@@ -51,15 +54,15 @@ def plan_for(
     if line_change.new_identity(supervisor.line, line) or line_change.restart_cause(supervisor.line, line):
         supervisor.check_unpinned()
     if not running:
-        return TiePlan(Way.START, running)
+        return ServicePlan(ApplyMethod.START, running)
     is_whole = not any(map(is_down, states.values()))
     if layout.drop_ins_of(tie) and not is_whole:
-        return TiePlan(Way.START, running, "an earlier supervisor has left it behind")
+        return ServicePlan(ApplyMethod.START, running, "an earlier supervisor has left it behind")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
-    return TiePlan(Way.START if cause else Way.ADOPT, running, cause)
+    return ServicePlan(ApplyMethod.START if cause else ApplyMethod.ADOPT, running, cause)
 
 
-def runs_unguarded(tie: Tie, definition: Definition) -> bool:
+def runs_unguarded(tie: ManagedService, definition: Definition) -> bool:
     """Return whether members run without drop-ins, as amid an adoption or `remove --keep-running`."""
     if layout.drop_ins_of(tie):
         return False
@@ -71,22 +74,24 @@ def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]
     return present + [unit for unit, state in states.items() if not is_down(state)]
 
 
-def _plan_change(tie: Tie, supervisor: SupervisorState, line: Line, running: Sequence[str]) -> TiePlan:
+def _plan_change(
+    tie: ManagedService, supervisor: SupervisorState, line: SupervisorCommand, running: Sequence[str]
+) -> ServicePlan:
     old = supervisor.line
-    if old == line == Line.of(tie.command()):
-        return TiePlan(Way.KEEP, running, holds=supervisor.holds)
+    if old == line == SupervisorCommand.of(tie.command()):
+        return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
     if cause := _why_renew(supervisor, line):
-        way = Way.RENEW
+        way = ApplyMethod.RENEW
     else:
-        way = Way.RELOAD
+        way = ApplyMethod.RELOAD
         cause = line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
     if cause:
         supervisor.check_unpinned()
-    return TiePlan(way, running, cause, supervisor.holds)
+    return ServicePlan(way, running, cause, supervisor.holds)
 
 
-def _why_renew(supervisor: SupervisorState, new: Line) -> str:
+def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:
     """Return why the supervisor cannot replace itself for the new line, or ""."""
     if cause := line_change.new_identity(supervisor.line, new):
         return cause

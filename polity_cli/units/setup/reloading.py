@@ -13,8 +13,8 @@ from polity_cli.units.guards import layout
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
 from polity_cli.units.supervisor import control, line_change
-from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.supervisor.control import ControlCommand
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 LIMIT_S = 180.0
 """A new line may need a restart, and systemd gives a stop 90 s by default."""
@@ -28,7 +28,7 @@ class ReloadResult(StrEnum):
 
 
 class Reloaded(NamedTuple):
-    tie: Tie
+    tie: ManagedService
     result: ReloadResult
     why: str = ""
 
@@ -40,7 +40,7 @@ def reload_all() -> Iterator[Reloaded]:
         precedence_units.install()
         systemd.systemctl("daemon-reload")  # an interrupted run may have written files
         watchdog.renew_owner()
-        for tie in Tie.all():
+        for tie in ManagedService.all():
             try:
                 _refresh_files(tie)
                 yield _reload(tie, may_restart_idle=True)
@@ -48,29 +48,29 @@ def reload_all() -> Iterator[Reloaded]:
                 yield Reloaded(tie, ReloadResult.FAILED, str(error))
 
 
-def tie_named(name: str) -> Tie:
+def tie_named(name: str) -> ManagedService:
     """Return the tie with this role or this supervisor. Raises BadInput."""
-    for tie in Tie.all():
+    for tie in ManagedService.all():
         if name in (tie.supervisor, tie.definition().role):
             return tie
     raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
 
 
-def reload_one(tie: Tie) -> Reloaded:
+def reload_one(tie: ManagedService) -> Reloaded:
     """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
     with layout.changing():
         return _reload(tie, may_restart_idle=False)
 
 
-def _replace(tie: Tie) -> str:
+def _replace(tie: ManagedService) -> str:
     """Have a supervisor execute the command in its file. Returns why it has not, or ""."""
     try:
-        return control.order(tie, Verb.RELOAD, Deadline(LIMIT_S))
+        return control.order(tie, ControlCommand.RELOAD, Deadline(LIMIT_S))
     except TimeoutError:
         return f"the supervisor will replace itself later, and says: {state_of(tie).record.text}"
 
 
-def _refresh_files(tie: Tie) -> None:
+def _refresh_files(tie: ManagedService) -> None:
     if runs_unguarded(tie, tie.definition()) and not state_of(tie).is_active:
         return  # systemd would stop a service that gets bound to an inactive supervisor
     changes = layout.plan(tie, layout.wanted_files(tie, tie.command()))
@@ -79,15 +79,15 @@ def _refresh_files(tie: Tie) -> None:
         systemd.systemctl("daemon-reload")
 
 
-def _why_work_would_stop(tie: Tie, supervisor: SupervisorState) -> str:
-    written = Line.of(tie.command())
+def _why_work_would_stop(tie: ManagedService, supervisor: SupervisorState) -> str:
+    written = SupervisorCommand.of(tie.command())
     if not (supervisor.holds and written.program):
         return ""
     cause = line_change.restart_cause(supervisor.line, written)
     return cause or line_change.lost_seat(supervisor.seat, written)
 
 
-def _reload(tie: Tie, *, may_restart_idle: bool) -> Reloaded:
+def _reload(tie: ManagedService, *, may_restart_idle: bool) -> Reloaded:
     supervisor = state_of(tie)
     if not supervisor.is_active:
         return Reloaded(tie, ReloadResult.NOT_RUNNING)

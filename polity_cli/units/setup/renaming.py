@@ -8,10 +8,10 @@ from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units.setup.supervisor_state import session_for
-from polity_cli.units.tie import Line
+from polity_cli.units.tie import SupervisorCommand
 
 
-def retire_former_role(former: Line, new: Line) -> str:
+def retire_former_role(former: SupervisorCommand, new: SupervisorCommand) -> str:
     """Retire the former role if this was its last node. Returns a message for the operator, or ""."""
     role = former.value("role")
     new_role = new.value("role")

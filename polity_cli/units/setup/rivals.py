@@ -15,13 +15,13 @@ from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.members import disks
 from polity_cli.units.setup import mirrors
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
 from polity_cli.wire.ties import Findings, Match, Overlap, RoleResources, ties_by_role
 
 
-def check(session: Session, tie: Tie, definition: Definition, deadline: Deadline) -> list[str]:
+def check(session: Session, tie: ManagedService, definition: Definition, deadline: Deadline) -> list[str]:
     """Raise BadInput if the line would make a new conflict. Returns warnings. Raises PolityError.
 
     A conflict that exists already does not keep a person from changing an option. `polity status` shows it.
@@ -87,7 +87,7 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
     return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
 
 
-def members_so_far(tie: Tie) -> set[str]:
+def members_so_far(tie: ManagedService) -> set[str]:
     """Return the members of the tie's present line. Other nodes see them in this node's report."""
     if not tie.command():
         return set()

@@ -21,24 +21,24 @@ from polity_cli.units.members.members import Members
 from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import disk_fence, install, rivals, stopping, uninstall
-from polity_cli.units.setup.plan import TiePlan, Way
+from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.supervisor import line_change
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import Line, Tie, ties_with
+from polity_cli.units.tie import ManagedService, SupervisorCommand, ties_with
 from polity_cli.wire.fence import Fence
 
 _STOP_S = 10.0
 """An added unit is killed after this time, because the supervisor only waits so long for a rollback."""
 
 
-def prepare(tie: Tie, line: Line, plan: TiePlan) -> PendingChange | None:
+def prepare(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> PendingChange | None:
     """Return how to undo a new definition, or None if it puts no running service at risk. Raises Unfit."""
-    if plan.way is Way.ADOPT:
+    if plan.way is ApplyMethod.ADOPT:
         if len(plan.running) == len(line.units) + len(line.values("ip")):
             return None
         return PendingChange(line.command, [], list(plan.running), restarts=False, add_pid=os.getpid())
-    if not plan.holds or plan.way is Way.RENEW:
+    if not plan.holds or plan.way is ApplyMethod.RENEW:
         return None
     supervisor = state_of(tie)
     earlier = pending_change.read(tie)
@@ -55,7 +55,7 @@ def prepare(tie: Tie, line: Line, plan: TiePlan) -> PendingChange | None:
     return PendingChange(line.command, previous.command, list(plan.running), bool(plan.cause), os.getpid())
 
 
-def roll_back(tie: Tie, failure: str) -> None:
+def roll_back(tie: ManagedService, failure: str) -> None:
     """Undo the pending change of a service, and record the result. Raises PolityError."""
     with layout.changing():
         change = pending_change.read(tie)
@@ -74,7 +74,7 @@ def roll_back(tie: Tie, failure: str) -> None:
         pending_change.write(tie, change)
 
 
-def _restore_definition(tie: Tie, change: PendingChange) -> None:
+def _restore_definition(tie: ManagedService, change: PendingChange) -> None:
     failed = tie.definition()
     line = change.previous_line
     previous = line.definition(default_role=tie.stem)
@@ -82,12 +82,12 @@ def _restore_definition(tie: Tie, change: PendingChange) -> None:
     if not change.restarts:
         _stop_added_units(tie, change)
     files = layout.plan(tie, layout.wanted_files(tie, line.command))
-    install.add(tie, previous, files, TiePlan(Way.RELOAD, change.running, holds=True))
+    install.add(tie, previous, files, ServicePlan(ApplyMethod.RELOAD, change.running, holds=True))
     if failed.fence == Fence.DISK and previous.fence != Fence.DISK:
         _leave_disk_fence(line, previous)
 
 
-def _check_still_available(tie: Tie, line: Line, previous: Definition) -> None:
+def _check_still_available(tie: ManagedService, line: SupervisorCommand, previous: Definition) -> None:
     """Raise PolityError if a resource or fence that the change gave up can no longer be taken back."""
     failed = tie.definition()
     for other in ties_with(*previous.members):
@@ -99,7 +99,7 @@ def _check_still_available(tie: Tie, line: Line, previous: Definition) -> None:
             disk_fence.admit(session.node, failed, previous)
 
 
-def _undo_adoption(tie: Tie, change: PendingChange) -> None:
+def _undo_adoption(tie: ManagedService, change: PendingChange) -> None:
     """Leave the adopted units running as ordinary units, like `polity service remove --keep-running`."""
     target = uninstall.Target.of(tie)
     definition = target.definition
@@ -128,7 +128,7 @@ def _undo_adoption(tie: Tie, change: PendingChange) -> None:
     uninstall.delete_tombstone(tie)
 
 
-def _stop_added_units(tie: Tie, change: PendingChange) -> None:
+def _stop_added_units(tie: ManagedService, change: PendingChange) -> None:
     """Stop the units that the change added, except those that ran before it and still do."""
     units = []
     for unit, state in inspection.look(change.added_units).items():
@@ -144,6 +144,6 @@ def _stop_added_units(tie: Tie, change: PendingChange) -> None:
         logger.warning("%s did not stop cleanly: %s", added.text, left)
 
 
-def _leave_disk_fence(line: Line, definition: Definition) -> None:
+def _leave_disk_fence(line: SupervisorCommand, definition: Definition) -> None:
     if news := disk_fence.leave(line, definition, had_fence=True):
         logger.warning("%s", news)

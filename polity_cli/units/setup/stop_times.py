@@ -7,10 +7,12 @@ from polity_cli.run.job import Bounds
 from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 
-def stop_times(tie: Tie, definition: Definition, bounds: Bounds, states: Mapping[str, State]) -> list[str]:
+def stop_times(
+    tie: ManagedService, definition: Definition, bounds: Bounds, states: Mapping[str, State]
+) -> list[str]:
     """Return one sentence for a stop with a quorum, and one for a stop without."""
     if not states:
         return []

@@ -18,8 +18,8 @@ from polity_cli.units.members.members import Members
 from polity_cli.units.members.removal import BLOCKED_S, Removal
 from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_error, state_of
 from polity_cli.units.supervisor import control
-from polity_cli.units.supervisor.rules import obedience
-from polity_cli.units.tie import Tie
+from polity_cli.units.supervisor.rules import request_rules
+from polity_cli.units.tie import ManagedService
 
 _RETURN_S = 30.0
 """Enough for a new supervisor to win its role and to mount the disks."""
@@ -30,7 +30,7 @@ def is_active(unit: str) -> bool:
     return not systemd.is_down(systemd.show([unit], ["ActiveState"])[0])
 
 
-def stop_supervisor(tie: Tie, cause: str) -> None:
+def stop_supervisor(tie: ManagedService, cause: str) -> None:
     """Stop it with its members. Raises Pinned, Unfit.
 
     If a member stays, or a pin has come meanwhile, the supervisor starts again to answer for the work lock.
@@ -59,10 +59,10 @@ def stop_supervisor(tie: Tie, cause: str) -> None:
         _give_way_to_pin(tie, before, running)
 
 
-def _step_down(tie: Tie, supervisor: SupervisorState) -> None:
+def _step_down(tie: ManagedService, supervisor: SupervisorState) -> None:
     """Let the supervisor decide between this stop and a pin of the same moment. Raises Pinned."""
     with suppress(TimeoutError):
-        if not control.order(tie, control.Verb.STEP_DOWN, Deadline(obedience.PATIENCE_S)):
+        if not control.order(tie, control.ControlCommand.STEP_DOWN, Deadline(request_rules.PATIENCE_S)):
             return
     try:
         supervisor.check_unpinned()
@@ -71,7 +71,7 @@ def _step_down(tie: Tie, supervisor: SupervisorState) -> None:
         raise
 
 
-def _give_way_to_pin(tie: Tie, supervisor: SupervisorState, stopped: list[str]) -> None:
+def _give_way_to_pin(tie: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
     """Honour a pin that has come to a standby, or to a supervisor that is too old to step down."""
     try:
         supervisor.check_unpinned()
@@ -96,13 +96,13 @@ def _start_again(units: list[str]) -> bool:
     return False
 
 
-def await_earlier_stop(tie: Tie) -> None:
+def await_earlier_stop(tie: ManagedService) -> None:
     """Wait for a stop of the supervisor, which outlasts the command that asked for it. Raises Unfit."""
     if systemd.job_type(tie.supervisor) == "stop":
         _stop_unit(tie)
 
 
-def _stop_unit(tie: Tie) -> None:
+def _stop_unit(tie: ManagedService) -> None:
     # Members are bound to the supervisor, so the start of one would otherwise cancel this stop.
     systemd.run("systemctl", "stop", "--job-mode=replace-irreversibly", "--", tie.supervisor, timeout_s=None)
 
@@ -121,12 +121,12 @@ def end_members(members: Members) -> str:
                 removal.kill()
 
 
-def stop_unused_fences(tie: Tie) -> None:
+def stop_unused_fences(tie: ManagedService) -> None:
     """Stop the units of fences whose files are deleted, and on which no tie relies. Raises Unfit."""
     for name, fence in fences_of(tie).items():
-        if any(other.definition().fence == name for other in Tie.all()):
+        if any(other.definition().fence == name for other in ManagedService.all()):
             continue
-        if any(fences_of(other)[name].armed_timeout_s() for other in (tie, *Tie.all())):
+        if any(fences_of(other)[name].armed_timeout_s() for other in (tie, *ManagedService.all())):
             continue
         for path in fence.shared_files():
             unit = os.path.basename(path)
@@ -134,7 +134,7 @@ def stop_unused_fences(tie: Tie) -> None:
                 systemd.systemctl("stop", "--", unit)
 
 
-def clear_runtime_files(tie: Tie) -> None:
+def clear_runtime_files(tie: ManagedService) -> None:
     """Delete the permit and the notes of a supervisor that has ended, which a later tie would believe.
 
     systemd leaves the folder if the unit's file goes first, and knows nothing of the files beside it.

@@ -23,7 +23,7 @@ from polity_cli.units.members.states import time_of
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.view.progress import ProgressState, ServiceProgress, progress_of_report
 from polity_cli.wire.report import Phase, WorkReport
 
@@ -39,7 +39,7 @@ class SupervisorState(NamedTuple):
 
     is_active: bool
     record: Record
-    line: Line
+    line: SupervisorCommand
     takes_orders: bool = False
 
     @property
@@ -108,7 +108,7 @@ class SupervisorState(NamedTuple):
             raise pins.refusal(role, pin)
 
 
-def state_of(tie: Tie, limit_s: float = _START_S) -> SupervisorState:
+def state_of(tie: ManagedService, limit_s: float = _START_S) -> SupervisorState:
     """Ask a supervisor what it does, and wait for one that cannot say that yet. Raises Unfit."""
     patience = Deadline(limit_s)
     while (state := look_at(tie)) is None:
@@ -121,7 +121,7 @@ def state_of(tie: Tie, limit_s: float = _START_S) -> SupervisorState:
     return state
 
 
-def look_at(tie: Tie) -> SupervisorState | None:
+def look_at(tie: ManagedService) -> SupervisorState | None:
     """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
     (unit,) = systemd.show([tie.supervisor], _PROPERTIES)
     line = _line_of(tie, unit)
@@ -143,7 +143,7 @@ def look_at(tie: Tie) -> SupervisorState | None:
     return None
 
 
-def _record_after_end(tie: Tie, unit: State) -> Record:
+def _record_after_end(tie: ManagedService, unit: State) -> Record:
     if unit["ExecMainStatus"] != "0":
         last = control.last_block(tie) or earlier_supervisors.record_in(unit["StatusText"], None)
         if last is not None and last.left:
@@ -151,20 +151,20 @@ def _record_after_end(tie: Tie, unit: State) -> Record:
     return Record(Mode.ENDED)
 
 
-def lines_in_force(ties: Sequence[Tie]) -> dict[Tie, Line]:
+def lines_in_force(ties: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
     """Return the line of each supervisor, without waiting for any. Raises Unfit."""
     units = systemd.show([tie.supervisor for tie in ties], ["MainPID"])
     return {tie: _line_of(tie, unit) for tie, unit in zip(ties, units, strict=True)}
 
 
-def _line_of(tie: Tie, unit: State) -> Line:
+def _line_of(tie: ManagedService, unit: State) -> SupervisorCommand:
     """Read the process's arguments. Its program is that of the file, because Python puts itself in front."""
-    written = Line.of(tie.command())
-    running = Line.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
+    written = SupervisorCommand.of(tie.command())
+    running = SupervisorCommand.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
     return running._replace(program=written.program) if running.program else written
 
 
-def _pin_to_this_node(role: str, line: Line) -> pins.Pin | None:
+def _pin_to_this_node(role: str, line: SupervisorCommand) -> pins.Pin | None:
     """Ask the voters of the supervisor with this line about each of its seats. Raises PolityError."""
     with session_for(line) as session:
         deadline = Deadline(QUERY_TIMEOUT_S)
@@ -176,7 +176,7 @@ def _pin_to_this_node(role: str, line: Line) -> pins.Pin | None:
 
 
 @contextmanager
-def session_for(line: Line) -> Iterator[Session]:
+def session_for(line: SupervisorCommand) -> Iterator[Session]:
     """Connect to the voters of the supervisor with this line. Raises PolityError."""
     with closing(Client(_settings_of(line))) as client:
         client.avoid_hung_disk(HUNG_S)
@@ -184,7 +184,7 @@ def session_for(line: Line) -> Iterator[Session]:
             yield session
 
 
-def _settings_of(line: Line) -> Settings:
+def _settings_of(line: SupervisorCommand) -> Settings:
     return load(
         rpc_addr=line.value("rpc-addr"),
         rpc_auth_file=line.value("rpc-auth-file"),

@@ -15,7 +15,7 @@ from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.units.guards import inspection
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import Tie, tie_of_role
+from polity_cli.units.tie import ManagedService, tie_of_role
 
 
 class BlockedWork(NamedTuple):
@@ -23,7 +23,7 @@ class BlockedWork(NamedTuple):
 
     node: str | None
     lock: Tenure | None
-    tie: Tie | None
+    tie: ManagedService | None
 
 
 def find(session: Session, role: str, deadline: Deadline) -> BlockedWork:
@@ -47,7 +47,7 @@ def check_other_seats(session: Session, role: str, deadline: Deadline) -> None:
             )
 
 
-def _blocked_tie(role: str) -> Tie | None:
+def _blocked_tie(role: str) -> ManagedService | None:
     """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
     tie = tie_of_role(role) if systemd.is_running() else None
     return tie if tie and state_of(tie).left else None

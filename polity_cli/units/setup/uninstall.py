@@ -26,19 +26,19 @@ from polity_cli.units.setup import reloading, stopping
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import blocked_error, session_for, state_of
 from polity_cli.units.supervisor import control
-from polity_cli.units.supervisor.control import Verb
-from polity_cli.units.tie import Line, Tie, unit_named
+from polity_cli.units.supervisor.control import ControlCommand
+from polity_cli.units.tie import ManagedService, SupervisorCommand, unit_named
 
 
 class Target(NamedTuple):
     """A tie, which may be partly removed. Its `line` is empty if no file has that any more."""
 
-    tie: Tie
-    line: Line
+    tie: ManagedService
+    line: SupervisorCommand
 
     @staticmethod
-    def of(tie: Tie) -> "Target":
-        return Target(tie, Line.of(tie.command() or words_of(read(tie.tombstone))))
+    def of(tie: ManagedService) -> "Target":
+        return Target(tie, SupervisorCommand.of(tie.command() or words_of(read(tie.tombstone))))
 
     @property
     def definition(self) -> Definition:
@@ -49,7 +49,7 @@ class Target(NamedTuple):
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     """Return the tie of a role or a present member, and the name as systemd spells it. Raises PolityError."""
-    ties = dict.fromkeys([*Tie.all(), *Tie.half_removed()])
+    ties = dict.fromkeys([*ManagedService.all(), *ManagedService.half_removed()])
     targets = [Target.of(tie) for tie in ties]
     target = _meant_by(name, targets)
     if target is None:
@@ -58,8 +58,8 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     if target is None:
         (name,) = inspection.find([name])  # it may be an alias
         target = _meant_by(name, targets)
-    if target is None and Tie.of(name) not in ties and layout.drop_ins_of(Tie.of(name)):
-        target = Target.of(Tie.of(name))
+    if target is None and ManagedService.of(name) not in ties and layout.drop_ins_of(ManagedService.of(name)):
+        target = Target.of(ManagedService.of(name))
     return target, name
 
 
@@ -126,12 +126,12 @@ def remove(target: Target, *, keeps_running: bool) -> None:
         raise blocked_error(left)
 
 
-def let_go(tie: Tie) -> None:
+def let_go(tie: ManagedService) -> None:
     """Have the supervisor release its role, and leave the service running. Raises PolityError."""
     if not state_of(tie).is_active and not layout.drop_ins_of(tie):
         return
     try:
-        error = control.order(tie, Verb.LET_GO, Deadline(reloading.LIMIT_S))
+        error = control.order(tie, ControlCommand.LET_GO, Deadline(reloading.LIMIT_S))
     except TimeoutError:
         error = "it does not answer"
     supervisor = state_of(tie)
@@ -143,13 +143,13 @@ def let_go(tie: Tie) -> None:
         )
 
 
-def _delete(tie: Tie) -> None:
+def _delete(tie: ManagedService) -> None:
     if os.path.exists(tie.supervisor_file):
         systemd.systemctl("disable", "--no-reload", "--", tie.supervisor)
     untie(tie, layout.plan(tie, {}))
 
 
-def untie(tie: Tie, changes: FileChanges) -> None:
+def untie(tie: ManagedService, changes: FileChanges) -> None:
     """Delete the files before the supervisor's end, which then takes no member along. Raises Unfit."""
     apply(changes)
     systemd.systemctl("daemon-reload")
@@ -180,21 +180,21 @@ def free_locks(target: Target) -> bool:
     return True
 
 
-def delete_tombstone(tie: Tie) -> None:
+def delete_tombstone(tie: ManagedService) -> None:
     """Raises Unfit."""
     if os.path.exists(tie.tombstone):
         apply(FileChanges({}, [tie.tombstone]))
 
 
-def settle(tie: Tie, definition: Definition) -> None:
+def settle(tie: ManagedService, definition: Definition) -> None:
     """Clear what an interrupted removal has left in the way of this new line. Raises Unfit."""
-    if tie in Tie.all():
+    if tie in ManagedService.all():
         stopping.await_earlier_stop(tie)
         if state_of(tie).has_let_go:
             remove(Target.of(tie), keeps_running=True)
-    for other in Tie.half_removed():
+    for other in ManagedService.half_removed():
         earlier = Target.of(other).definition
         if other == tie or earlier.role == definition.role or earlier.has_any_of(*definition.members):
-            if other not in Tie.all():
+            if other not in ManagedService.all():
                 _delete(other)
             delete_tombstone(other)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.system.stop import Stop
-from polity_cli.wire.ties import Flaw
+from polity_cli.wire.ties import ServiceProblem
 
 
 class Access(NamedTuple):
@@ -26,9 +26,9 @@ class Access(NamedTuple):
 class Condition(NamedTuple):
     """What a check adds to the node's report. Each of the `fields` of `WorkReport` stays until it is set."""
 
-    flaws: tuple[Flaw, ...] = ()
+    flaws: tuple[ServiceProblem, ...] = ()
     fields: Mapping[str, object] = MappingProxyType({})
-    unfit: Flaw | None = None
+    unfit: ServiceProblem | None = None
     """Has the effect of raising Unfit, for a check that also has fields to report."""
 
 
@@ -52,11 +52,11 @@ class Storage(ABC):
     def admit(self, node: str) -> list[str]:
         """Raise BadInput or Unfit if `add` must refuse the fence on this node. Returns warnings."""
 
-    def flaws(self) -> Iterator[Flaw]:
+    def flaws(self) -> Iterator[ServiceProblem]:
         """Yield what is wrong with the set-up of a standing tie."""
         yield from ()
 
-    def flaws_without_fence(self) -> Iterator[Flaw]:
+    def flaws_without_fence(self) -> Iterator[ServiceProblem]:
         """Yield what a tie with another fence risks on this storage."""
         yield from ()
 

@@ -29,7 +29,7 @@ _ROUNDS = 5
 """Each deposed node that wakes during a round may cost another."""
 
 
-class Taken(Unfit):
+class ReservationTaken(Unfit):
     """The reservation belongs to somebody from whom this node must not take it."""
 
 
@@ -64,10 +64,11 @@ def _digest(name: str) -> int:
 
 
 def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
-    """Read the reservation. Raises Taken if the work lock of this role says nothing about its holder."""
+    """Read the reservation. Raises ReservationTaken if the work lock of this role says nothing about its
+    holder."""
     found = disk.reservation()
     if found is not None and not key.shares_role(found):
-        raise Taken(
+        raise ReservationTaken(
             f"{disk.path} is reserved by another role or program, with the key {found.key:#x}",
             hint="give each role a whole disk; if no machine uses the disk any more, "
             f'see "Freeing a disk" in {manual_page("disk-fence.md")}',
@@ -76,10 +77,13 @@ def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
 
 
 def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
-    """Read the reservation. Raises Taken if another node may have written under this node's mount."""
+    """Read the reservation. Raises ReservationTaken if another node may have written under this node's
+    mount."""
     found = reservation_of_role(disk, key)
     if found is not None and not key.shares_node(found):
-        raise Taken(f"another node has reserved {disk.path}", hint="this node must unmount the disk")
+        raise ReservationTaken(
+            f"another node has reserved {disk.path}", hint="this node must unmount the disk"
+        )
     return found
 
 
@@ -96,7 +100,7 @@ def take(disk: ScsiDisk, key: Key, access: Access) -> None:
 
 
 def is_held(disk: ScsiDisk, key: Key) -> bool:
-    """Return whether this node, and no other, can write. Raises Taken, Unfit."""
+    """Return whether this node, and no other, can write. Raises ReservationTaken, Unfit."""
     found = reservation_of_node(disk, key)
     return found is not None and disk.keys() == {found.key} and not disk.blocked_paths()
 

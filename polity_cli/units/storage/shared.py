@@ -13,10 +13,10 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members.mounts import is_of_the_system, point_of
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access, Condition, Storage
-from polity_cli.units.storage.reservations import Key, Taken
+from polity_cli.units.storage.reservations import Key, ReservationTaken
 from polity_cli.units.storage.scsi import ScsiDisk
-from polity_cli.units.tie import Tie
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.units.tie import ManagedService
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _SEARCH_S = 60.0
 """Between two searches for the disks while all is well. A volume group may grow."""
@@ -55,7 +55,7 @@ class SharedDisks(Storage):
             if not disk.can_persist
         ]
 
-    def flaws(self) -> Iterator[Flaw]:
+    def flaws(self) -> Iterator[ServiceProblem]:
         try:
             disks = self._search()
         except Unfit:  # the supervisor's checks report that, and sooner see its end
@@ -97,7 +97,7 @@ class SharedDisks(Storage):
         found = disk.reservation()
         return found is not None and self._role_key.shares_role(found)
 
-    def _other_uses(self, disks: list[ScsiDisk]) -> Iterator[Flaw]:
+    def _other_uses(self, disks: list[ScsiDisk]) -> Iterator[ServiceProblem]:
         """Yield what else on this node would lose these disks whenever another node holds the role."""
         points = {point_of(unit) for unit in self._definition.mounts}
         own = {devices.kernel_name(source) for source in self._sources}
@@ -108,7 +108,7 @@ class SharedDisks(Storage):
                 if is_of_the_system(point) or not (device in own or point in points):
                     users.append(point)
             if users:
-                yield Flaw(Effect.DOUBTFUL, f"{users[0]} is on {disk.path} too", _WHOLE_DISK_HINT)
+                yield ServiceProblem(Effect.DOUBTFUL, f"{users[0]} is on {disk.path} too", _WHOLE_DISK_HINT)
 
     # For the supervisor
 
@@ -139,21 +139,23 @@ class SharedDisks(Storage):
         try:
             disks = self._search(is_mounted=True)  # another disk may have got the name of a lost one
             lost = [disk for disk in disks if not reservations.is_held(disk, key)]
-        except Taken:
+        except ReservationTaken:
             raise
         except (Unfit, OSError) as error:
             text = f"polity cannot check the reservation: {error}"
-            return Condition((Flaw(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
+            return Condition((ServiceProblem(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
         return Condition(tuple(flaw for disk in lost for flaw in self._take_again(disk, access)))
 
-    def _take_again(self, disk: ScsiDisk, access: Access) -> Iterator[Flaw]:
+    def _take_again(self, disk: ScsiDisk, access: Access) -> Iterator[ServiceProblem]:
         try:
             reservations.take_in_use(disk, self._key(access), access)
-        except Taken:
+        except ReservationTaken:
             raise
         except PolityError as error:
             text = f"{disk.path} is no longer reserved for this node alone: {error}"
-            yield Flaw(Effect.UNGUARDED, text, "polity keeps trying, which needs the disk and a quorum")
+            yield ServiceProblem(
+                Effect.UNGUARDED, text, "polity keeps trying, which needs the disk and a quorum"
+            )
         else:
             logger.warning("the keys of %s had changed, and %s has reserved it again", disk.path, access.node)
 
@@ -178,7 +180,7 @@ class SharedDisks(Storage):
 def _roles_by_disk(*, but: str) -> dict[str, str]:
     """Return the other roles of this node, by the kernel's names of their disks."""
     roles = {}
-    for other in (tie.definition() for tie in Tie.all()):
+    for other in (tie.definition() for tie in ManagedService.all()):
         if other.role != but:
             with suppress(Unfit):
                 for name in devices.disks_below(other, devices.sources_of(other)):

@@ -24,7 +24,7 @@ from polity_cli.system.systemd import State, is_down
 from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import AdoptionFacts, LeaseFacts
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 LIMIT_S = 30.0
 """Enough for two elections by busy hooks. Until then the members run without a lease, as they did before."""
@@ -103,12 +103,12 @@ def gap_in(states: Mapping[str, State]) -> str:
     return ""
 
 
-def request(tie: Tie) -> None:
+def request(tie: ManagedService) -> None:
     """Have the next supervisor adopt its members, even if this process ends before that. Raises Unfit."""
     apply(FileChanges({_request_file(tie): ""}, []))
 
 
-def take_request(tie: Tie) -> bool:
+def take_request(tie: ManagedService) -> bool:
     """Return whether an adoption was asked for. Each request counts once."""
     with suppress(FileNotFoundError):
         os.unlink(_request_file(tie))
@@ -116,7 +116,7 @@ def take_request(tie: Tie) -> bool:
     return False
 
 
-def _request_file(tie: Tie) -> str:
+def _request_file(tie: ManagedService) -> str:
     """Return a path beside the supervisor's folder, which exists only while it runs. No unit has a comma."""
     return f"{tie.runtime_folder},adopt"
 

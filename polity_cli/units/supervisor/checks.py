@@ -11,7 +11,7 @@ from polity_cli.run.process.checker import PROBE_INTERVAL_S, PROBE_PREFIX, Check
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.supervisor.node import NodeParts
-from polity_cli.units.supervisor.rules.decision import Checking
+from polity_cli.units.supervisor.rules.decision import HealthCheckPlan
 from polity_cli.units.supervisor.rules.facts import CheckFacts
 
 
@@ -26,7 +26,7 @@ class Checks:
         self._changed_s: float | None = None
         self._uncounted: list[list[str] | None] = []
 
-    def keep(self, wanted: Checking, holder: Holder, environment: Mapping[str, str]) -> None:
+    def keep(self, wanted: HealthCheckPlan, holder: Holder, environment: Mapping[str, str]) -> None:
         """Count the results so far, or else begin anew for a later start. Raises OSError."""
         if wanted.changed_s != self._changed_s:
             self.close()

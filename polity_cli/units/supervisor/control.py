@@ -26,11 +26,11 @@ from polity_cli.system.unit_files import read
 from polity_cli.units import pending_change
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor import line_change, replacement
-from polity_cli.units.supervisor.inheritance import Inheritance
-from polity_cli.units.supervisor.orders import LetGo, OrderInbox, Replace, StepDown
+from polity_cli.units.supervisor.inheritance import HandoverState
+from polity_cli.units.supervisor.orders import OrderInbox, Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _ORDERS = "control"
 _RECORD = "record"
@@ -43,7 +43,7 @@ _RETRY_S = 0.1
 """Nothing listens while a supervisor is being replaced."""
 
 
-class Verb(StrEnum):
+class ControlCommand(StrEnum):
     RELOAD = "reload"
     LET_GO = "let go"
     STEP_DOWN = "step down"
@@ -52,7 +52,9 @@ class Verb(StrEnum):
 class Control:
     """The supervisor's end. `line` is the one that it runs. The simulation replaces this class."""
 
-    def __init__(self, tie: Tie, line: Line, notify_socket: str, inherited: Package | None) -> None:
+    def __init__(
+        self, tie: ManagedService, line: SupervisorCommand, notify_socket: str, inherited: Package | None
+    ) -> None:
         self.orders = OrderInbox()
         self._tie = tie
         self._line = line
@@ -75,7 +77,7 @@ class Control:
         self._record = record
         self._has_record.set()
 
-    def execute(self, order: Replace, inheritance: Inheritance, report: int | None) -> None:
+    def execute(self, order: Replace, inheritance: HandoverState, report: int | None) -> None:
         """Replace this program. Returns only after a failure, which ends the order."""
         package = Package(inheritance, self._line.values("ip"), self._caller, report)
         try:
@@ -113,7 +115,7 @@ class Control:
 
     def roll_back(self, failure: str) -> None:
         """Run the rollback, and wait for it. If it succeeds, it replaces or stops this program."""
-        program = Line.of(self._tie.command()).program or self._line.program
+        program = SupervisorCommand.of(self._tie.command()).program or self._line.program
         command = [*program, "service", "roll-back", "--", self._tie.supervisor, failure.replace("\0", "")]
         try:
             subprocess.run(command, stdin=subprocess.DEVNULL)
@@ -134,12 +136,12 @@ class Control:
             with caller, suppress(OSError):
                 self._caller = caller.fileno()
                 match caller.recv(_LONGEST_MESSAGE).decode(errors="replace"):
-                    case Verb.RELOAD:
+                    case ControlCommand.RELOAD:
                         error = self._reload()
                         on_reload_error(error)
-                    case Verb.LET_GO:
-                        error = self.orders.submit(LetGo())
-                    case Verb.STEP_DOWN:
+                    case ControlCommand.LET_GO:
+                        error = self.orders.submit(Unmanage())
+                    case ControlCommand.STEP_DOWN:
                         error = self.orders.submit(StepDown())
                     case _:
                         error = "the supervisor does not know this order"
@@ -148,7 +150,7 @@ class Control:
     def _reload(self) -> str:
         """Have the supervisor execute the command in its unit's file. Returns only with an error."""
         command = self._tie.command()
-        line = Line.of(command)
+        line = SupervisorCommand.of(command)
         if not line.program:
             return f"{self._tie.supervisor_file} has no command"
         if cause := line_change.new_identity(self._line, line):
@@ -167,7 +169,7 @@ class Control:
         )
         return self.orders.submit(order)
 
-    def _restart_cause(self, line: Line) -> str:
+    def _restart_cause(self, line: SupervisorCommand) -> str:
         change = pending_change.read(self._tie)
         is_rolling_back = self._record is not None and self._record.is_rolling_back
         if is_rolling_back and change is not None and change.failure and line == change.previous_line:
@@ -176,17 +178,17 @@ class Control:
         return line_change.restart_cause(self._line, line)
 
 
-def note_stop_cause(tie: Tie, cause: str) -> None:
+def note_stop_cause(tie: ManagedService, cause: str) -> None:
     """Tell the supervisor why it is about to be stopped, for the role's log."""
     with suppress(OSError):  # it does not run
         files.replace(_cause_file(tie), cause.encode(), 0o644)
 
 
-def _cause_file(tie: Tie) -> str:
+def _cause_file(tie: ManagedService) -> str:
     return f"{tie.runtime_folder}/stop-cause"
 
 
-def _note_block(tie: Tie, record: Record) -> None:
+def _note_block(tie: ManagedService, record: Record) -> None:
     """Keep the record of a blocked stop for the time after this process, or remove it."""
     with suppress(OSError):
         if record.left:
@@ -195,24 +197,24 @@ def _note_block(tie: Tie, record: Record) -> None:
             os.unlink(_block_file(tie))
 
 
-def last_block(tie: Tie) -> Record | None:
+def last_block(tie: ManagedService) -> Record | None:
     """Return the record of a supervisor that was blocked when it ended."""
     text = read(_block_file(tie))
     return Record.decode(text.encode()) if text else None
 
 
-def _block_file(tie: Tie) -> str:
+def _block_file(tie: ManagedService) -> str:
     """Return a path beside the supervisor's folder, which systemd removes. No unit has a comma."""
     return f"{tie.runtime_folder},blocked"
 
 
-def ask(tie: Tie) -> Record:
+def ask(tie: ManagedService) -> Record:
     """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
     with _connection(tie, _RECORD, _ANSWER_S) as line:
         return Record.decode(line.recv(_LONGEST_RECORD))
 
 
-def takes_orders(tie: Tie) -> bool:
+def takes_orders(tie: ManagedService) -> bool:
     """Whether a supervisor listens for orders now. The socket's file outlasts the program that made it."""
     try:
         with _connection(tie, _ORDERS, _ANSWER_S):
@@ -223,7 +225,7 @@ def takes_orders(tie: Tie) -> bool:
         return False
 
 
-def order(tie: Tie, verb: Verb, deadline: Deadline) -> str:
+def order(tie: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
     """Return why the order has failed, or "". Raises TimeoutError, and the order then stands."""
     while left_s := deadline.left_s():
         try:
@@ -239,7 +241,7 @@ def order(tie: Tie, verb: Verb, deadline: Deadline) -> str:
     raise TimeoutError
 
 
-def _listen(tie: Tie, name: str, mode: int) -> socket.socket:
+def _listen(tie: ManagedService, name: str, mode: int) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with _socket_path(tie, name) as path:
         listener.bind(f"{path}.new")
@@ -250,7 +252,7 @@ def _listen(tie: Tie, name: str, mode: int) -> socket.socket:
 
 
 @contextmanager
-def _connection(tie: Tie, name: str, limit_s: float) -> Iterator[socket.socket]:
+def _connection(tie: ManagedService, name: str, limit_s: float) -> Iterator[socket.socket]:
     with _socket_path(tie, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
         line.settimeout(limit_s)
         line.connect(path)
@@ -258,7 +260,7 @@ def _connection(tie: Tie, name: str, limit_s: float) -> Iterator[socket.socket]:
 
 
 @contextmanager
-def _socket_path(tie: Tie, name: str) -> Iterator[str]:
+def _socket_path(tie: ManagedService, name: str) -> Iterator[str]:
     """Yield a short path, because the name of a unit may not fit into the address of a socket."""
     folder = os.open(tie.runtime_folder, os.O_PATH)
     try:

@@ -16,7 +16,7 @@ from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.fences.interface import Cover, Fencing
+from polity_cli.units.fences.interface import FenceTiming, Fencing
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.leases import lease_of
@@ -25,7 +25,7 @@ from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import LockFacts
 
 
-class Custody:
+class WorkLockManager:
     """Each method that returns a `Task` prepares one errand."""
 
     def __init__(self, node: NodeParts, double_mounts: DoubleMounts) -> None:
@@ -52,8 +52,8 @@ class Custody:
         self.bounds = fence.lock_bounds(node.job.bounds, timeout_s)
         self._lock = WorkLock(node.job, node.client, self.bounds, lapses=node.fence.lapses)
 
-    def cover(self, deadline_s: float) -> Cover:
-        return Cover(deadline_s - self.bounds.grace_s, self.bounds, self.timeout_s)
+    def cover(self, deadline_s: float) -> FenceTiming:
+        return FenceTiming(deadline_s - self.bounds.grace_s, self.bounds, self.timeout_s)
 
     def facts(self, role: Renewals | None) -> LockFacts:
         """Take the latest answers. `role` is given while the work runs without a pin."""

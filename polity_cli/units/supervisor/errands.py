@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.node import NodeParts
-from polity_cli.units.supervisor.rules.decision import Errand
+from polity_cli.units.supervisor.rules.decision import BackgroundTask
 
 
 class Task(NamedTuple):
@@ -17,20 +17,20 @@ class Task(NamedTuple):
     on_result: Callable[[Any], None] = lambda _: None
 
 
-class _StartedErrand(NamedTuple):
+class _StartedTask(NamedTuple):
     task: Task
     stop: Stop
     result: Future[Any]
 
 
-class Errands:
-    def __init__(self, node: NodeParts, task_of: Callable[[Errand], Task]) -> None:
+class BackgroundTasks:
+    def __init__(self, node: NodeParts, task_of: Callable[[BackgroundTask], Task]) -> None:
         self._node = node
         self._task_of = task_of
-        self._started: dict[Errand, _StartedErrand] = {}
+        self._started: dict[BackgroundTask, _StartedTask] = {}
 
     @property
-    def busy(self) -> tuple[Errand, ...]:
+    def busy(self) -> tuple[BackgroundTask, ...]:
         """Those whose result is not collected yet, even if they are wanted no longer."""
         return tuple(self._started)
 
@@ -41,7 +41,7 @@ class Errands:
                 del self._started[errand]
                 started.task.on_result(started.result.result())
 
-    def keep(self, wanted: Collection[Errand]) -> None:
+    def keep(self, wanted: Collection[BackgroundTask]) -> None:
         """Start the wanted errands that are not busy, and ask all others to end."""
         for errand, started in self._started.items():
             if errand not in wanted and not started.stop.is_set():
@@ -51,4 +51,4 @@ class Errands:
                 task = self._task_of(errand)
                 stop = Stop()
                 result = self._node.in_background(errand.name.lower(), partial(task.work, stop))
-                self._started[errand] = _StartedErrand(task, stop, result)
+                self._started[errand] = _StartedTask(task, stop, result)

@@ -1,25 +1,25 @@
 """Checks whether a node without members could start them."""
 
 from polity_cli.errors import Unfit
-from polity_cli.units.members.addresses import NoCard
+from polity_cli.units.members.addresses import NoInterface
 from polity_cli.units.supervisor.node import NodeParts
-from polity_cli.units.supervisor.rules.facts import Trouble
+from polity_cli.units.supervisor.rules.facts import EligibilityProblem
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 
 
-class Fitness:
+class EligibilityChecker:
     def __init__(self, node: NodeParts, storage: StorageKeeper) -> None:
         self.timeout_s = 0
         """Of the fence, as of the latest `check` that has succeeded."""
         self._node = node
         self._storage = storage
-        self._result: int | Trouble | None = None
+        self._result: int | EligibilityProblem | None = None
 
-    def check(self, *, is_adopting: bool) -> Trouble | None:
+    def check(self, *, is_adopting: bool) -> EligibilityProblem | None:
         """Return what is in the way. No finding stops work that runs, so an adoption needs only the fence."""
         if not (is_adopting and isinstance(self._result, int)):
             self._result = self._probe(only_fence=is_adopting)
-        if isinstance(self._result, Trouble):
+        if isinstance(self._result, EligibilityProblem):
             return self._result
         self.timeout_s = self._result
         return None
@@ -29,7 +29,7 @@ class Fitness:
         if self._probe(only_fence=False) != self._result:
             self._node.waker.wake()
 
-    def _probe(self, *, only_fence: bool) -> int | Trouble:
+    def _probe(self, *, only_fence: bool) -> int | EligibilityProblem:
         """Return the time-out of the fence if all is well."""
         try:
             if not only_fence:
@@ -42,6 +42,6 @@ class Fitness:
             return trouble_of(error)
 
 
-def trouble_of(error: Unfit | OSError) -> Trouble:
+def trouble_of(error: Unfit | OSError) -> EligibilityProblem:
     hint = error.hint if isinstance(error, Unfit) else "run `polity doctor`"
-    return Trouble(str(error), hint, is_excused=isinstance(error, NoCard))
+    return EligibilityProblem(str(error), hint, is_excused=isinstance(error, NoInterface))

@@ -21,7 +21,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.members.starts import StartMark
 from polity_cli.units.supervisor.orders import Replace
-from polity_cli.units.supervisor.rules import obedience
+from polity_cli.units.supervisor.rules import request_rules
 from polity_cli.units.supervisor.rules.decision import Readiness
 
 
@@ -64,7 +64,7 @@ class InheritedRole(NamedTuple):
         return HeldRole(job, client, self.node, tenancy.tenure, self.electorate, self.run_lock, confirmed_s)
 
 
-class Inheritance(NamedTuple):
+class HandoverState(NamedTuple):
     """`was_stopped` says that the node does not stand by, because a person has stopped a member."""
 
     holding: InheritedRole | None = None
@@ -80,7 +80,7 @@ def prolong(order: Replace, renewals: Renewals) -> None:
     """Confirm a lease that outlasts the replacement, and tell the holder. Raises PolityError."""
     held = renewals.held
     bounds = held.job.bounds
-    added_s = ceil(CLOCKS_DIFFER * (obedience.needed_s(order, bounds) + ANSWER_S))
+    added_s = ceil(CLOCKS_DIFFER * (request_rules.needed_s(order, bounds) + ANSWER_S))
     longer = bounds._replace(added_lease_s=bounds.added_lease_s + added_s)
     prolonged = held._replace(job=held.job._replace(bounds=longer))
     with held.session(QUERY_TIMEOUT_S, Stop()) as session:

@@ -1,13 +1,13 @@
 """Says what a changed line of `polity service add` costs on the node that holds the role."""
 
-from polity_cli.units.tie import Line
+from polity_cli.units.tie import SupervisorCommand
 from polity_cli.wire.fence import Fence
 
 _IDENTITY = ("role", "namespace", "state-dir")
 """These say which role a supervisor holds, and where its run file is."""
 
 
-def new_identity(old: Line, new: Line) -> str:
+def new_identity(old: SupervisorCommand, new: SupervisorCommand) -> str:
     """Return why a supervisor cannot hand its role over to the new line, or ""."""
     for name in _IDENTITY:
         if old.value(name) != new.value(name):
@@ -15,7 +15,7 @@ def new_identity(old: Line, new: Line) -> str:
     return ""
 
 
-def restart_cause(old: Line, new: Line) -> str:
+def restart_cause(old: SupervisorCommand, new: SupervisorCommand) -> str:
     """Return why the members must stop and start again, or "". A further last service just starts."""
     if (old.value("fence") or Fence.NONE) != (new.value("fence") or Fence.NONE):
         return "--fence has changed"
@@ -26,13 +26,13 @@ def restart_cause(old: Line, new: Line) -> str:
     return ""
 
 
-def changes_resources(old: Line, new: Line) -> bool:
+def changes_resources(old: SupervisorCommand, new: SupervisorCommand) -> bool:
     """Return whether the units, addresses or fence differ, so that the service may fail afterwards."""
     if old.units != new.units or restart_cause(old, new):
         return True
     return any(old.values(name) != new.values(name) for name in ("ip", "interface"))
 
 
-def lost_seat(seat: int, new: Line) -> str:
+def lost_seat(seat: int, new: SupervisorCommand) -> str:
     """Return why the holder of this seat must give it up, or ""."""
     return f"--max leaves no seat {seat}" if seat > int(new.value("max") or 1) else ""

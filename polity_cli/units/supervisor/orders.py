@@ -20,7 +20,7 @@ class Replace(NamedTuple):
     restart_cause: str = ""
 
 
-class LetGo:
+class Unmanage:
     """Give up role and lock, and leave the members running. No other node may have the tie."""
 
 
@@ -28,7 +28,7 @@ class StepDown:
     """End the term as after a person's stop, unless the work is pinned. A later pin then comes too late."""
 
 
-AnyOrder = Replace | LetGo | StepDown
+AnyOrder = Replace | Unmanage | StepDown
 
 
 class OrderInbox:

@@ -16,14 +16,14 @@ from polity_cli.system.signals import StopSignal
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
-from polity_cli.units.guards.upkeep import TieInspector
+from polity_cli.units.guards.upkeep import ServiceInspector
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor import adoption, replacement
 from polity_cli.units.supervisor.control import Control
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.supervisor import Supervisor
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.report import described
 
 
@@ -44,7 +44,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
             address.remove()
-    line = Line.of(sys.argv)
+    line = SupervisorCommand.of(sys.argv)
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
         waker = Waker()
@@ -55,7 +55,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             client=client,
             load_settings=load_settings,
             group=Group(tie, definition, waker.wake),
-            upkeep=TieInspector(tie, definition),
+            upkeep=ServiceInspector(tie, definition),
             fences=fences_of(tie),
             control=control,
             waker=waker,
@@ -67,8 +67,8 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
         Supervisor(node).serve(package.inheritance if package else None, adopts=adopts)
 
 
-def _own_tie() -> Tie:
-    for tie in Tie.all():
+def _own_tie() -> ManagedService:
+    for tie in ManagedService.all():
         if tie.runtime_folder == os.environ.get("RUNTIME_DIRECTORY"):
             return tie
     raise _not_by_systemd()

@@ -18,7 +18,7 @@ from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Showing
+from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, SupervisorStatus
 from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.version import __version__
 from polity_cli.wire.report import Phase
@@ -35,7 +35,7 @@ class StatusPublisher:
         self._node = node
         self._unfit = UnfitStandby(Frontend())
         self._has_withdrawn = False
-        self._showing = Showing("")
+        self._showing = SupervisorStatus("")
         self._record: Record | None = None
         self._fields: dict[str, object] = {}
         self._inspected = Findings()
@@ -71,7 +71,7 @@ class StatusPublisher:
             self._node.control.publish(record)
         self.show(decision.showing)
 
-    def show(self, showing: Showing) -> None:
+    def show(self, showing: SupervisorStatus) -> None:
         """Set the line of `systemctl status`, and log it if it is new."""
         is_new = showing.text != self._showing.text
         if is_new or (showing.level > DEBUG and showing.level != self._showing.level):

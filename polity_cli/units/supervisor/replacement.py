@@ -1,4 +1,4 @@
-"""Executes a supervisor's new command in the same process, and passes its `Inheritance` on.
+"""Executes a supervisor's new command in the same process, and passes its `HandoverState` on.
 
 systemd sees the same main process, so it keeps the members, and the time of its watchdog runs on. If the new
 program fails or hangs, systemd therefore ends the members within the lease. That is safe, but an outage, so
@@ -24,7 +24,7 @@ from polity_cli.system import processes
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.members.starts import Stage, StartMark
-from polity_cli.units.supervisor.inheritance import Inheritance, InheritedLease, InheritedRole
+from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.rules.decision import Readiness
 from polity_cli.wire.electorate_codec import decode_record, encode_record
 
@@ -44,7 +44,7 @@ class Package(NamedTuple):
     to the agent, which keeps the node's report whole until the new program has connected.
     """
 
-    inheritance: Inheritance
+    inheritance: HandoverState
     addresses: Sequence[str]
     caller: int | None
     report: int | None
@@ -130,7 +130,7 @@ def encode(package: Package) -> str:
 def decode(text: str) -> Package:
     fields = msgpack.unpackb(bytes.fromhex(text), unicode_errors="surrogateescape")
     holding = fields["holding"] and _holding_of(fields["holding"])
-    inheritance = Inheritance(holding, fields["was_stopped"])
+    inheritance = HandoverState(holding, fields["was_stopped"])
     return Package(inheritance, fields["addresses"], fields["caller"], fields["report"])
 
 

@@ -24,7 +24,7 @@ from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import OwnRoleFacts
 from polity_cli.units.supervisor.stop_limit import StopLimit
-from polity_cli.units.supervisor.tie_run import TieRun
+from polity_cli.units.supervisor.tie_run import ServiceRun
 
 _REASON = "its work is pinned here"
 
@@ -32,13 +32,13 @@ _REASON = "its work is pinned here"
 class RoleKeeper:
     """Each method that returns a `Task` prepares one errand."""
 
-    def __init__(self, node: NodeParts, new_run: Callable[[], TieRun]) -> None:
+    def __init__(self, node: NodeParts, new_run: Callable[[], ServiceRun]) -> None:
         self.renewals: Renewals | None = None
         self.work_term = 0
         """The term that the members know. Under a pin the role may move on to later terms."""
         self._node = node
         self._new_run = new_run
-        self._run: TieRun | None = None
+        self._run: ServiceRun | None = None
         self._stop_limit: StopLimit | None = None
         self._is_dropped = False
         self._shown_command: ExitStack | None = None

@@ -17,19 +17,19 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.duty import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S
-from polity_cli.units.supervisor.rules.facts import Trouble
+from polity_cli.units.supervisor.rules.facts import EligibilityProblem
 from polity_cli.wire.fence import Fence
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _HINT = "check the storage, and this node's connection to it"
-_HANGS = Flaw(Effect.DOUBTFUL, "the storage does not answer", _HINT)
+_HANGS = ServiceProblem(Effect.DOUBTFUL, "the storage does not answer", _HINT)
 
 
-class _StorageDuty(Enum):
+class _StorageGoal(Enum):
     LEAVE = auto()
     STAND_BY = auto()
     HOLD = auto()
@@ -43,10 +43,10 @@ class _StorageResult(NamedTuple):
     condition: Condition = Condition()
 
 
-class _StorageShift:
+class _StorageGoalPeriod:
     """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
 
-    def __init__(self, duty: _StorageDuty, *, is_adopted: bool = False) -> None:
+    def __init__(self, duty: _StorageGoal, *, is_adopted: bool = False) -> None:
         self.duty = duty
         self.is_adopted = is_adopted
         self.over = Stop()
@@ -57,16 +57,16 @@ class _StorageShift:
 class StorageKeeper:
     """Only `finish` waits. With another fence there is no thread, and nothing is ever in the way."""
 
-    def __init__(self, node: NodeParts, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, custody: WorkLockManager) -> None:
         self._node = node
         self._custody = custody
         self._is_needed = node.definition.fence == Fence.DISK
         self._storage: Storage | None = None
-        self._shift = _StorageShift(_StorageDuty.LEAVE)
+        self._shift = _StorageGoalPeriod(_StorageGoal.LEAVE)
         self._thread: Future[None] | None = None
         self._called_s = inf
         """When the call began that is under way."""
-        self._unfit: Flaw | None = None
+        self._unfit: ServiceProblem | None = None
         """By the latest check as a standby. It outlasts the clearing of the node that it causes."""
         self._are_members_gone = False
         self._was_adopting = False
@@ -75,32 +75,32 @@ class StorageKeeper:
 
     @property
     def is_taken(self) -> bool:
-        return not self._is_needed or (self._shift.duty is _StorageDuty.HOLD and self._shift.result.is_done)
+        return not self._is_needed or (self._shift.duty is _StorageGoal.HOLD and self._shift.result.is_done)
 
     def condition(self) -> Condition:
         """Return what to report. A holder shows its trouble as a flaw, because a pin keeps it at work."""
         found = self._shift.result.condition
         flaw = _HANGS if self._hangs else found.unfit
-        if flaw is None or self._shift.duty is not _StorageDuty.HOLD:
+        if flaw is None or self._shift.duty is not _StorageGoal.HOLD:
             return found
         return found._replace(flaws=(*found.flaws, flaw._replace(effect=Effect.DOUBTFUL)))
 
-    def trouble(self) -> Trouble | None:
+    def trouble(self) -> EligibilityProblem | None:
         """Return why the node cannot stand by, or cannot go on with its term. Any thread may call this."""
         shift = self._shift
-        holds = shift.duty is _StorageDuty.HOLD
+        holds = shift.duty is _StorageGoal.HOLD
         flaw = shift.result.condition.unfit if holds else self._unfit
         is_at_work = holds and (shift.result.is_done or shift.is_adopted)
         if self._hangs and not is_at_work:
             flaw = _HANGS
         is_excused = (self._storage or Storage).predicts_failures
-        return Trouble(flaw.text, flaw.hint, is_excused) if flaw else None
+        return EligibilityProblem(flaw.text, flaw.hint, is_excused) if flaw else None
 
     def after_members(self, stop: StopFacts) -> StopFacts:
         """Return how far a stop has come, with the release of the storage as its last step."""
         self._are_members_gone = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
-        result = self._shift.result if self._shift.duty is _StorageDuty.RELEASE else _StorageResult()
+        result = self._shift.result if self._shift.duty is _StorageGoal.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
         if flaw := _HANGS if self._hangs else result.condition.unfit:
@@ -117,7 +117,7 @@ class StorageKeeper:
         """Give the thread the duty of this mode. Raises what has ended the thread."""
         if not self._is_needed:
             return
-        duty = _StorageDuty.LEAVE if is_adopting else self._duty_in(mode)
+        duty = _StorageGoal.LEAVE if is_adopting else self._duty_in(mode)
         if duty is not self._shift.duty:
             self._begin_shift(duty)
         self._was_adopting = is_adopting
@@ -132,25 +132,25 @@ class StorageKeeper:
             with suppress(PolityError, OSError):
                 self._storage.prepare_shutdown()
 
-    def _duty_in(self, mode: Mode) -> _StorageDuty:
+    def _duty_in(self, mode: Mode) -> _StorageGoal:
         if mode in (Mode.RUNNING, Mode.PINNED):
-            return _StorageDuty.HOLD
+            return _StorageGoal.HOLD
         if mode in (Mode.STOPPING, Mode.BLOCKED):
-            return _StorageDuty.RELEASE if self._are_members_gone else _StorageDuty.ASSIST_STOP
+            return _StorageGoal.RELEASE if self._are_members_gone else _StorageGoal.ASSIST_STOP
         if mode in (Mode.LET_GO, Mode.ENDED, Mode.WITHDRAWING):
-            return _StorageDuty.LEAVE
-        return _StorageDuty.STAND_BY
+            return _StorageGoal.LEAVE
+        return _StorageGoal.STAND_BY
 
-    def _begin_shift(self, duty: _StorageDuty) -> None:
-        shift = _StorageShift(duty, is_adopted=self._was_adopting and duty is _StorageDuty.HOLD)
-        if duty is _StorageDuty.HOLD:
+    def _begin_shift(self, duty: _StorageGoal) -> None:
+        shift = _StorageGoalPeriod(duty, is_adopted=self._was_adopting and duty is _StorageGoal.HOLD)
+        if duty is _StorageGoal.HOLD:
             assert self._custody.renewals is not None
             lock = self._custody.renewals.held
             confirm_lock = partial(confirm, lock, shift.over)
             shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
             # Only a program that has inherited its members begins at work.
             shift.result = _StorageResult(is_done=self._thread is None)
-        elif duty is _StorageDuty.STAND_BY:
+        elif duty is _StorageGoal.STAND_BY:
             shift.result = _StorageResult(condition=Condition(unfit=self._unfit))
         earlier = self._shift
         self._shift = shift
@@ -168,14 +168,14 @@ class StorageKeeper:
             for flaw in result.condition.flaws:
                 if flaw not in shift.result.condition.flaws and not shift.over.is_set():
                     logger.warning("%s; %s", flaw.text, flaw.hint)
-            if shift.duty is _StorageDuty.STAND_BY:
+            if shift.duty is _StorageGoal.STAND_BY:
                 self._unfit = result.condition.unfit
             if result != shift.result or has_hung:
                 shift.result = result
                 self._node.waker.wake()
             shift.over.wait(pause_s)
 
-    def _attempt(self, shift: _StorageShift) -> tuple[_StorageResult, float]:
+    def _attempt(self, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
         """Make one call. Returns its result, and the time until the next."""
         pause_s = RETRY_S
         try:
@@ -183,36 +183,38 @@ class StorageKeeper:
             return self._call(self._storage, shift)
         except (Unfit, OSError) as error:
             hint = error.hint if isinstance(error, Unfit) else _HINT
-            condition = Condition(unfit=Flaw(Effect.UNFIT, str(error), hint))
-            if self._storage is None and shift.duty is _StorageDuty.HOLD and shift.result.is_done:
+            condition = Condition(unfit=ServiceProblem(Effect.UNFIT, str(error), hint))
+            if self._storage is None and shift.duty is _StorageGoal.HOLD and shift.result.is_done:
                 # Failing to look up the storage after a reload says nothing about the running service.
-                condition = Condition(flaws=(Flaw(Effect.DOUBTFUL, str(error), hint),))
-            if shift.duty in (_StorageDuty.STAND_BY, _StorageDuty.HOLD):
+                condition = Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, str(error), hint),))
+            if shift.duty in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
-            flaw = Flaw(Effect.DOUBTFUL, f"--fence disk waits for the voters: {error}", "see `polity status`")
+            flaw = ServiceProblem(
+                Effect.DOUBTFUL, f"--fence disk waits for the voters: {error}", "see `polity status`"
+            )
             condition = shift.result.condition._replace(flaws=(flaw,))
         return shift.result._replace(condition=condition), pause_s
 
-    def _call(self, storage: Storage, shift: _StorageShift) -> tuple[_StorageResult, float]:
+    def _call(self, storage: Storage, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
         client = self._node.client
         match shift.duty:
-            case _StorageDuty.STAND_BY:
+            case _StorageGoal.STAND_BY:
                 return _StorageResult(condition=storage.check_standby(client)), storage.check_s
-            case _StorageDuty.HOLD:
+            case _StorageGoal.HOLD:
                 assert shift.access is not None
                 if shift.result.is_done:
                     return _StorageResult(True, storage.check_holder(shift.access)), storage.check_s
                 storage.take(shift.access, is_in_use=shift.is_adopted)
                 return _StorageResult(is_done=True), RETRY_S
-            case _StorageDuty.ASSIST_STOP:
+            case _StorageGoal.ASSIST_STOP:
                 if removal := self._node.group.removal:
                     storage.assist_stop(client, removal.silence)
                 return _StorageResult(), RETRY_S
-            case _StorageDuty.RELEASE:
+            case _StorageGoal.RELEASE:
                 storage.release(client)
                 return _StorageResult(is_done=True), inf
-            case _StorageDuty.LEAVE:
+            case _StorageGoal.LEAVE:
                 return _StorageResult(), inf
 
 

@@ -11,23 +11,25 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.errands import Task
-from polity_cli.units.supervisor.inheritance import Inheritance, InheritedLease, InheritedRole
+from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.orders import AnyOrder, Replace
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
-from polity_cli.units.supervisor.rules import obedience
+from polity_cli.units.supervisor.rules import request_rules
 from polity_cli.units.supervisor.rules.decision import Decision, Readiness, RuleState
 from polity_cli.units.supervisor.rules.facts import OrderFacts
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import Phase
 
 
-class Succession:
-    def __init__(self, node: NodeParts, role: RoleKeeper, custody: Custody, reporter: Reporter) -> None:
+class SupervisorReplacement:
+    def __init__(
+        self, node: NodeParts, role: RoleKeeper, custody: WorkLockManager, reporter: Reporter
+    ) -> None:
         self._node = node
         self._role = role
         self._custody = custody
@@ -65,7 +67,7 @@ class Succession:
     def prolonging(self) -> Task:
         order = self._order
         held = [renewals for renewals in (self._role.renewals, self._custody.renewals) if renewals]
-        short = [one for one in held if not obedience.has_time_for(order, lease_of(one), boottime_s())]
+        short = [one for one in held if not request_rules.has_time_for(order, lease_of(one), boottime_s())]
 
         def prolong(_: Stop) -> str:
             try:
@@ -85,7 +87,7 @@ class Succession:
 
     def replace_program(self, decision: Decision) -> None:
         """Execute the new program, with no gap in the node's report. Returns only after a failure."""
-        handed_over = Inheritance(self._holding(decision), was_stopped=decision.state.mode is Mode.STOPPED)
+        handed_over = HandoverState(self._holding(decision), was_stopped=decision.state.mode is Mode.STOPPED)
         self._node.control.execute(self._order, handed_over, self._reporter.descriptor)
 
     def _holding(self, decision: Decision) -> InheritedRole | None:
@@ -111,7 +113,7 @@ class Succession:
 
     # The new program
 
-    def inherit(self, state: RuleState, inherited: Inheritance) -> RuleState:
+    def inherit(self, state: RuleState, inherited: HandoverState) -> RuleState:
         """Renew what the old program has held, and return the state in which it has left off."""
         node = self._node
         holding = inherited.holding

@@ -14,28 +14,28 @@ from polity_cli.errors import Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.duty import Duty
+from polity_cli.units.members.duty import ResourceGoal
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
 from polity_cli.units.supervisor.checks import Checks
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
-from polity_cli.units.supervisor.errands import Errands, Task
-from polity_cli.units.supervisor.fitness import Fitness, trouble_of
-from polity_cli.units.supervisor.inheritance import Inheritance
+from polity_cli.units.supervisor.errands import BackgroundTasks, Task
+from polity_cli.units.supervisor.fitness import EligibilityChecker, trouble_of
+from polity_cli.units.supervisor.inheritance import HandoverState
 from polity_cli.units.supervisor.leases import set_deadline
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules.decide import decide
-from polity_cli.units.supervisor.rules.decision import Decision, Errand, RuleState, Showing
+from polity_cli.units.supervisor.rules.decision import BackgroundTask, Decision, RuleState, SupervisorStatus
 from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
-from polity_cli.units.supervisor.rules.facts import Facts, Trouble
+from polity_cli.units.supervisor.rules.facts import EligibilityProblem, Facts
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
-from polity_cli.units.supervisor.succession import Succession
-from polity_cli.units.supervisor.tie_run import TieRun
+from polity_cli.units.supervisor.succession import SupervisorReplacement
+from polity_cli.units.supervisor.tie_run import ServiceRun
 from polity_cli.units.supervisor.timers import TimerSetter
 from polity_cli.wire.report import Phase
 
@@ -47,21 +47,21 @@ class Supervisor:
         self._node = node
         self._publisher = StatusPublisher(node)
         self._reporter = self._publisher.reporter
-        self._custody = Custody(node, DoubleMounts(node, self._reporter))
-        self._role = RoleKeeper(node, partial(TieRun, node, self._reporter, self._custody))
+        self._custody = WorkLockManager(node, DoubleMounts(node, self._reporter))
+        self._role = RoleKeeper(node, partial(ServiceRun, node, self._reporter, self._custody))
         self._timers = TimerSetter(node, self._custody)
         self._checks = Checks(node)
         self._change = ChangeWatcher(node)
-        self._succession = Succession(node, self._role, self._custody, self._reporter)
-        self._errands = Errands(node, self._task_of)
+        self._succession = SupervisorReplacement(node, self._role, self._custody, self._reporter)
+        self._errands = BackgroundTasks(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = RuleState(Mode.WITHDRAWING, boottime_s())
         self._storage = StorageKeeper(node, self._custody)
-        self._fitness = Fitness(node, self._storage)
+        self._fitness = EligibilityChecker(node, self._storage)
         self._error: Unfit | OSError | None = None
         """Why the latest decision could not be carried out."""
 
-    def serve(self, inherited: Inheritance | None = None, *, adopts: bool = False) -> None:
+    def serve(self, inherited: HandoverState | None = None, *, adopts: bool = False) -> None:
         """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
         node = self._node
         node.control.orders.wake = node.waker.wake
@@ -88,7 +88,7 @@ class Supervisor:
         self._answer(decision)
         return decision
 
-    def _begin(self, inherited: Inheritance | None, *, adopts: bool) -> None:
+    def _begin(self, inherited: HandoverState | None, *, adopts: bool) -> None:
         """Set the first state. Unless it inherits or adopts, a supervisor first clears its node."""
         node = self._node
         state = self._state = self._state._replace(stopped_s=node.group.noted_stop_s())
@@ -147,14 +147,17 @@ class Supervisor:
             change=self._change.facts(),
         )
 
-    def _trouble(self) -> Trouble | None:
+    def _trouble(self) -> EligibilityProblem | None:
         """Return what has failed with the members here, or else what would keep them from starting."""
         if self._state.mode in _WITH_MEMBERS:
             return trouble_of(self._error) if self._error else self._storage.trouble()
         if trouble := self._fitness.check(is_adopting=self._adoption is not None):
             return trouble
-        if Errand.TAKE_LOCK in self._errands.busy and self._fitness.timeout_s != self._custody.timeout_s:
-            return Trouble("the time-out of the fence has changed")
+        if (
+            BackgroundTask.TAKE_LOCK in self._errands.busy
+            and self._fitness.timeout_s != self._custody.timeout_s
+        ):
+            return EligibilityProblem("the time-out of the fence has changed")
         return None
 
     # Act
@@ -175,7 +178,7 @@ class Supervisor:
             set_deadline(renewals, applies=decision.timers.has_deadline)
         try:
             self._timers.set(decision.timers)
-            if decision.members.duty is Duty.RUN:
+            if decision.members.duty is ResourceGoal.RUN:
                 self._role.show_work()
             self._node.group.apply(decision.members, self._role.environment)
             if decision.checking is None or self._role.renewals is None:
@@ -198,51 +201,51 @@ class Supervisor:
         if decision.answer is not None:
             self._node.control.orders.finish(decision.answer)
         elif decision.replaces and self._error is None:
-            self._publisher.show(Showing("replaces its program", level=INFO))
+            self._publisher.show(SupervisorStatus("replaces its program", level=INFO))
             self._succession.replace_program(decision)
         else:
             return
         self._node.waker.wake()
 
-    def _task_of(self, errand: Errand) -> Task:
+    def _task_of(self, errand: BackgroundTask) -> Task:
         role = self._role
         custody = self._custody
         ended = self._state.stopping.ended
         match errand:
-            case Errand.STAND:
+            case BackgroundTask.STAND:
                 self._reporter.tell(Phase.STANDBY)
                 return role.standing()
-            case Errand.CHECK_ADOPTION:
+            case BackgroundTask.CHECK_ADOPTION:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))
-            case Errand.TAKE_LOCK:
+            case BackgroundTask.TAKE_LOCK:
                 return custody.taking(role.held.job.role, self._fitness.timeout_s)
-            case Errand.RESUME_LOCK:
+            case BackgroundTask.RESUME_LOCK:
                 return custody.resuming()
-            case Errand.RESTORE_LEASE:
+            case BackgroundTask.RESTORE_LEASE:
                 return custody.restoring_lease()
-            case Errand.READ_PIN:
+            case BackgroundTask.READ_PIN:
                 assert custody.renewals is not None
                 return self._publisher.reading_pin(role.held.job.role, custody.renewals.held)
-            case Errand.REGAIN_ROLE:
+            case BackgroundTask.REGAIN_ROLE:
                 return role.regaining()
-            case Errand.PROLONG:
+            case BackgroundTask.PROLONG:
                 return self._succession.prolonging()
-            case Errand.EXTEND_STOP:
+            case BackgroundTask.EXTEND_STOP:
                 return role.extending_stop()
-            case Errand.NOTE_UNFIT:
+            case BackgroundTask.NOTE_UNFIT:
                 return Task(self._publisher.keep_note)
-            case Errand.DROP_ROLE:
+            case BackgroundTask.DROP_ROLE:
                 return role.dropping(ended, to_pause=ended == FOR_PAUSE)
-            case Errand.RELEASE_LOCK:
+            case BackgroundTask.RELEASE_LOCK:
                 return custody.releasing(is_for_new_line=ended == FOR_NEW_LINE)
-            case Errand.FREE_LOCKS:
+            case BackgroundTask.FREE_LOCKS:
                 return custody.freeing(self._publisher.withdraw_earlier_note)
-            case Errand.RELEASE_ROLE:
+            case BackgroundTask.RELEASE_ROLE:
                 return role.releasing(ended, to_pause=ended == FOR_PAUSE)
-            case Errand.AWAIT_POLITY:
+            case BackgroundTask.AWAIT_POLITY:
                 return custody.awaiting_polity()
-            case Errand.AWAIT_UNPIN:
+            case BackgroundTask.AWAIT_UNPIN:
                 return custody.awaiting_unpin()
             case unknown:
                 assert_never(unknown)

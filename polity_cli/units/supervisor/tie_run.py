@@ -16,14 +16,14 @@ from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
 
 
-class TieRun(Frontend, RunWork):
+class ServiceRun(Frontend, RunWork):
     """The frontend and the work of its `Run`."""
 
-    def __init__(self, node: NodeParts, reporter: Reporter, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, reporter: Reporter, custody: WorkLockManager) -> None:
         super().__init__()
         self.news = ""
         self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)

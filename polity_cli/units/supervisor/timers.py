@@ -6,7 +6,7 @@ from math import inf
 from polity_cli.errors import Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Timers
 from polity_cli.units.supervisor.rules.facts import TimerFacts
@@ -16,7 +16,7 @@ _WATCHDOG_LATE_SHARE = 0.05
 
 
 class TimerSetter:
-    def __init__(self, node: NodeParts, custody: Custody) -> None:
+    def __init__(self, node: NodeParts, custody: WorkLockManager) -> None:
         self._node = node
         self._custody = custody
         self._armed = node.armed_fence()

@@ -7,10 +7,10 @@ in their modules at each call, so that a bug planted there is what gets explored
 each of the case's ways.
 
 **What is left out of an operation's state.** Counters and times, and the answers of earlier phases, decide
-nothing: with `Pace(asks=1, reads=1)` any wait may end at any time. `reduced` and `relevant` leave out more,
-and `is_spent` tells which messages can never change a register again. These three know the shipped rules,
-which a planted bug may have changed; `Assumptions` say which of them may be used. Tests compare explorations
-with and without them.
+nothing: with `RetryTiming(asks=1, reads=1)` any wait may end at any time. `reduced` and `relevant` leave out
+more, and `is_spent` tells which messages can never change a register again. These three know the shipped
+rules, which a planted bug may have changed; `Assumptions` say which of them may be used. Tests compare
+explorations with and without them.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.machine import Step as ProposerStep
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import OperationPhase, Outcome, Pace, Proposer
-from polity_cli.consensus.operation import Order as Wish
+from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, RetryTiming
+from polity_cli.consensus.operation import Order as VoterChange
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from polity_cli.voter import handler
@@ -36,7 +36,7 @@ from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_
 from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
 
-PACE = Pace(asks=1, reads=1)
+PACE = RetryTiming(asks=1, reads=1)
 SOMEBODY = b"somebody"
 """The voter's id in answers, where it does not matter which voter gave them."""
 
@@ -170,7 +170,9 @@ class Transitions:
     ) -> Callable[[Randomness], ProposerStep[Proposer]]:
         spec = self.ops[op]
         claim = self.claim_of(op)
-        wish = Wish(spec.purpose, ROLE, spec.node, claim, spec.holder, spec.term, slot=spec.slot, to=spec.to)
+        wish = VoterChange(
+            spec.purpose, ROLE, spec.node, claim, spec.holder, spec.term, slot=spec.slot, to=spec.to
+        )
         return lambda rng: proposer.start(
             wish, self.electorate, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
         )

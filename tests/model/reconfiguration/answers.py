@@ -21,7 +21,7 @@ Option = list[tuple[int, int]]
 """What one voter may be once it has given its answer, each with the number of that answer."""
 Picks = tuple[tuple[int, int], ...]
 """The positions of some voters, each with the place of an answer in its options."""
-Taken = tuple[tuple[int, int, int], ...]
+ReservationTaken = tuple[tuple[int, int, int], ...]
 """Answers: the position of each voter, what it is once it has given its answer, and the answer's number."""
 Key = tuple[tuple[int, int], ...]
 """Answers: the kind of each voter, and the answer's number."""
@@ -37,7 +37,7 @@ class Answers:
         self._replies_of: dict[int, tuple[Option, int]] = {}
         self._acting: dict[object, list[tuple[Picks, Action]]] = {}
 
-    def acting(self, state: State, proposer: int, number: int) -> Iterator[tuple[Taken, Action]]:
+    def acting(self, state: State, proposer: int, number: int) -> Iterator[tuple[ReservationTaken, Action]]:
         """Each set of answers on which a proposer acts, if it would not do the same on fewer of them."""
         options, twins = self._options(state, number)
         key = (proposer, number, twins, *[self._number(option) for option in options])
@@ -51,7 +51,7 @@ class Answers:
         for picks, action in known:
             yield _taken(options, picks), action
 
-    def all(self, state: State, proposer: int, number: int) -> Iterator[tuple[Taken, Key]]:
+    def all(self, state: State, proposer: int, number: int) -> Iterator[tuple[ReservationTaken, Key]]:
         """Every set of answers that a proposer may hear, up to the one that makes it act."""
         options, twins = self._options(state, number)
         for picks, key in self._choose(proposer, number, options, twins):
@@ -147,5 +147,5 @@ class Answers:
         return self._waits[proposer, number, key]
 
 
-def _taken(options: list[Option], picks: Picks) -> Taken:
+def _taken(options: list[Option], picks: Picks) -> ReservationTaken:
     return tuple([(position, *options[position][i]) for position, i in picks])

@@ -21,8 +21,8 @@ from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Pace, Proposer, Verdict
-from polity_cli.consensus.reconfiguration_state import Asking, Proposal, Reconfiguration
+from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Proposer, RetryTiming, Verdict
+from polity_cli.consensus.reconfiguration_state import PhaseRequest, Proposal, Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
@@ -328,7 +328,7 @@ def _messages(machine: Machine) -> tuple[m.Query, ...]:
 
 def _adjusted(machine: Machine, route: Route) -> Machine:
     """What `Broadcaster` tells a proposer before each step, if it reaches the voters this way."""
-    machine = machine._replace(pace=ways.paced(Pace(), route))
+    machine = machine._replace(pace=ways.paced(RetryTiming(), route))
     if isinstance(machine, Change) and machine.message_bytes:
         return machine._replace(message_bytes=ways.MESSAGE_BYTES[route])
     return machine
@@ -385,7 +385,7 @@ def _reduced_change(c: Change) -> Change:
     if isinstance(c, Reconfiguration):
         lists = _LISTED if c.roles.lists or c.roles.waiting or carries else ()
         return (
-            c._replace(asking=Asking(c.attempt))
+            c._replace(asking=PhaseRequest(c.attempt))
             .with_proposal(states=())
             .with_roles(lists=lists, carries=carries)
         )

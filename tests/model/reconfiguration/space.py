@@ -24,7 +24,7 @@ from tests.judges.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.reconfiguration import past, trace
-from tests.model.reconfiguration.answers import Answers, Key, Taken
+from tests.model.reconfiguration.answers import Answers, Key, ReservationTaken
 from tests.model.reconfiguration.cases import Case, Coordinator, Op
 from tests.model.reconfiguration.proposers import Action, Progress, Proposers
 from tests.model.reconfiguration.safety import Judge
@@ -39,7 +39,7 @@ class Act(NamedTuple):
 
     proposer: int
     action: Action
-    heard: Taken = ()
+    heard: ReservationTaken = ()
     hint: tuple[int, int] | None = None
     """The position of the voter whose ledger it reads, and what that voter is then."""
 

@@ -8,7 +8,7 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import VACANT, exited_claim
 from polity_cli.run import reasons
 from polity_cli.run.slots.retries import has_failed, progress_of
-from polity_cli.run.slots.runs import Fate, slot_runs
+from polity_cli.run.slots.runs import SlotOutcome, slot_runs
 from polity_cli.units.supervisor.rules import ending, working
 from tests.run.slots.logs import log
 
@@ -49,11 +49,11 @@ def test_a_log_with_a_gap_proves_nothing() -> None:
     tenure = VACANT._replace(term=4, claim=b"claim--4", slot="7")
     failed = log(("7", reasons.KILLED))
     for entries in (failed, [entry_of(tenure, 0, is_chosen=True), *failed], failed[1:], []):
-        assert [run.fate for run in progress_of("7", tenure, entries).runs] == [Fate.UNKNOWN]
+        assert [run.fate for run in progress_of("7", tenure, entries).runs] == [SlotOutcome.UNKNOWN]
     assert has_failed(progress_of("7", tenure._replace(term=2), failed).runs[0])
 
 
-@pytest.mark.parametrize(("code", "fate"), [(0, Fate.ENDED), (7, Fate.UNKNOWN)])
-def test_the_register_proves_a_success_that_the_log_has_lost(code: int, fate: Fate) -> None:
+@pytest.mark.parametrize(("code", "fate"), [(0, SlotOutcome.ENDED), (7, SlotOutcome.UNKNOWN)])
+def test_the_register_proves_a_success_that_the_log_has_lost(code: int, fate: SlotOutcome) -> None:
     vacancy = VACANT.filled_by("n1", bytes(8), "7").emptied(exited_claim(bytes(8), code))
     assert progress_of("7", vacancy, []).runs[0].fate is fate

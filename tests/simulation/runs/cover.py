@@ -76,7 +76,7 @@ class CoverJudge(Observer):
             answer = codec.decode_reply(reply, REPLY_BYTES)
         except codec.Garbled:  # 4a22099b answers `RenewMany` with the negative term of a bound
             return
-        if isinstance(answer, m.Beaten):
+        if isinstance(answer, m.BeatReply):
             beat, _ = codec.decode_with_serials(parcel.data, REPLY_BYTES)
             for lease, is_kept in zip(beat.leases, answer.kept, strict=True):
                 if is_kept:

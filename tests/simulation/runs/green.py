@@ -25,7 +25,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.status.status import Status
@@ -206,7 +206,7 @@ class Trusting(Simulation):
 
         def drain(limit_s, client):
             say = self.environment.say
-            Drain(node, "", force=False).run(Patience(client.session, Deadline(limit_s), Stop(), say))
+            Drain(node, "", force=False).run(RetryLoop(client.session, Deadline(limit_s), Stop(), say))
 
         began_s = self._net.now_s
         is_drained = any(

@@ -42,7 +42,13 @@ BUGS = {
     "a service that is up stays up": ("V2", _TO_BROKEN, progress, "STEADY_S", 0),
     "a command that runs is up": ("V2", _TO_BROKEN._replace(has_health=True), Holder, "has_come_up", True),
     "a failed drain keeps its mark": ("V3", _TO_BROKEN, rollback, "remove_mark", _nothing),
-    "a failed start is never cleared": ("V4", _on("n1", Fault.FAILED), board.Board, "_clear", lambda *_: {}),
+    "a failed start is never cleared": (
+        "V4",
+        _on("n1", Fault.FAILED),
+        board.ReportStore,
+        "_clear",
+        lambda *_: {},
+    ),
 }
 """The promise that breaks, the script, and the owner, name and new value of an attribute."""
 

@@ -27,7 +27,7 @@ from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import has_runner
-from polity_cli.run.takeover import Lapses
+from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import failure_of, simulate
@@ -297,7 +297,7 @@ def _one_look(patch: Patch) -> None:
 
 @bug("D3", script_of(job("n0", 1.0, 10.0), drain_of("n0", 3.0)))
 def a_drain_takes_each_lease_to_be_over(patch: Patch) -> None:
-    patch.setattr(Lapses, "has_lapsed", lambda *_: True)
+    patch.setattr(DeadRunDetector, "has_lapsed", lambda *_: True)
 
 
 @bug(
@@ -388,7 +388,7 @@ def a_second_pause_only_reads_the_first(patch: Patch) -> None:
 
 @bug("P2", script_of(job("n0", 1.0, 10.0), pause_of(JOB, 3.0)))
 def a_pause_takes_each_lease_to_be_over(patch: Patch) -> None:
-    patch.setattr(Lapses, "has_lapsed", lambda *_: True)
+    patch.setattr(DeadRunDetector, "has_lapsed", lambda *_: True)
 
 
 @bug("T2", script_of(service("n0"), pause_of(SERVICE, 3.0), span_s=60.0))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import Patience, soon
+from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -61,7 +61,9 @@ class Operator:
             self.tried_s = self._environment.net.now_s
             return client.session()
 
-        patience = Patience(open_session, Deadline(order.limit_s), Stop(), lambda text: say(f"waits: {text}"))
+        patience = RetryLoop(
+            open_session, Deadline(order.limit_s), Stop(), lambda text: say(f"waits: {text}")
+        )
         if order.verb is Verb.DRAIN:
             Drain(order.target, "", force=order.force).run(patience)
         elif order.verb is Verb.PAUSE:

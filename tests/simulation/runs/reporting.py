@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from polity_cli.client.client import Client
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.reports import inspector
-from polity_cli.reports.board import Board
+from polity_cli.reports.board import ReportStore
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode
@@ -52,7 +52,7 @@ class Reporting:
 
     def start(self, node):
         """Returns the inspector's thread. The board ends with it."""
-        board, settings = Board(), self._environment.settings(node)
+        board, settings = ReportStore(), self._environment.settings(node)
         self.boards[node] = board
 
         def load():

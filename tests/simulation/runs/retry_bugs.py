@@ -13,7 +13,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.reasons import lease_over
 from polity_cli.run.slots import retries
 from polity_cli.run.slots.retries import Attempts, SlotProgress
-from polity_cli.run.slots.runs import Fate, SlotRun, slot_runs
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun, slot_runs
 from tests.judges.operation import Violation
 from tests.model.retries.space import Bug
 from tests.simulation.runs.bugs import plan_of
@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 def _no_success_is_failure(patch: Patch) -> None:
     """The register would still show the success, as it does not for a run of an earlier version."""
     patch.setattr(SlotRun, "settled_by", lambda run, current: run)
-    patch.setattr(retries, "has_failed", lambda run: run.fate is not Fate.RUNNING and run.exit_code != 0)
+    patch.setattr(
+        retries, "has_failed", lambda run: run.fate is not SlotOutcome.RUNNING and run.exit_code != 0
+    )
 
 
 def _lease_is_proof(patch: Patch) -> None:

@@ -7,7 +7,7 @@ from polity_cli.run import pins
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.renewer import Renewer
 from polity_cli.run.reporter import Reporter
-from polity_cli.units.supervisor.custody import Custody
+from polity_cli.units.supervisor.custody import WorkLockManager
 from tests.judges.operation import Violation
 from tests.simulation.runs.plan import ROLE, Incident, Kind
 from tests.simulation.runs.tied.deeds import Deed
@@ -147,7 +147,7 @@ def test_a_late_pin_does_not_undo_a_transfer(monkeypatch, has_bug):
     monkeypatch.setattr(pins, "pin", transfer_and_pin)
     monkeypatch.setattr(Renewals, "put", put)
     if has_bug:
-        monkeypatch.setattr(Custody, "_may_have_moved", lambda *_: False)
+        monkeypatch.setattr(WorkLockManager, "_may_have_moved", lambda *_: False)
     done = _play(Incident(6.0, "n2", Repair.PIN_ALL))
     assert (done.pins, _starts_after(done, 6.0)) == (1, [] if has_bug else ["n1"])
 

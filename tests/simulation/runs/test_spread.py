@@ -12,12 +12,12 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import OutcomeUnknown, PolityError, StillWorking
 from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.patience import Patience
+from polity_cli.maintenance.patience import RetryLoop
 from polity_cli.maintenance.rebalance import Rebalance
 from polity_cli.run import spread
 from polity_cli.run.job import Bounds
 from polity_cli.run.queue import OwnPlace
-from polity_cli.run.spread import Heir
+from polity_cli.run.spread import StandbyBalancer
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.judges.runs import judge_runs, spans
@@ -101,7 +101,7 @@ class Fleet(Simulation):
         def run():
             with Client(self.environment.settings("n1")) as client:
                 try:
-                    work(Patience(client.session, Deadline(limit_s), Stop(), self.environment.say))
+                    work(RetryLoop(client.session, Deadline(limit_s), Stop(), self.environment.say))
                 except PolityError as error:
                     errors.append(error)
 
@@ -176,7 +176,7 @@ def test_spreading_costs_no_question_at_rest_and_no_time_in_a_take_over(monkeypa
         found.append((fleet.load(), questions, fleet.starts_after(died_s)[-1].at - died_s))
 
     play(story)
-    monkeypatch.setattr(Heir, "should_step_back", lambda *_: False)
+    monkeypatch.setattr(StandbyBalancer, "should_step_back", lambda *_: False)
     play(story)
     (load, questions, outage_s), (plain_load, plain_questions, plain_outage_s) = found
     assert (load, plain_load) == ([2, 2], [4])

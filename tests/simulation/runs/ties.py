@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
-from polity_cli.maintenance.patience import Patience
+from polity_cli.maintenance.patience import RetryLoop
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin import Pinning, Unpinning
 from polity_cli.membership import rescue
@@ -306,7 +306,7 @@ class Ties(Simulation):
         def run():
             say = self.environment.say
             try:
-                command(Patience(lambda: self.environment.session(node), Deadline(10), Stop(), say))
+                command(RetryLoop(lambda: self.environment.session(node), Deadline(10), Stop(), say))
             except PolityError as error:
                 say(str(error))
                 self.complaints.append(str(error))

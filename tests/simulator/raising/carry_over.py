@@ -7,7 +7,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.machine import Randomness, Step
-from polity_cli.consensus.reconfiguration_state import Carry
+from polity_cli.consensus.reconfiguration_state import RoleCopyBatch
 from polity_cli.consensus.tenure import Tenure
 from tests.simulator.raising.reconfiguration_state import Reconfiguration, Registers, Waiting
 
@@ -34,7 +34,7 @@ def start(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconf
     send: list[m.Query] = []
     while change.roles and len(change.carries) < AT_ONCE:
         batch = change.roles[: _batch_size(change.roles, change.message_bytes)]
-        carry = Carry(tuple(role for _, role in batch), max(number for number, _ in batch))
+        carry = RoleCopyBatch(tuple(role for _, role in batch), max(number for number, _ in batch))
         if now_s < change.paused_until_s:
             carry = carry._replace(wake_at_s=change.paused_until_s)
         else:
@@ -108,7 +108,7 @@ def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfi
     return Step(_with_wake_time(change), tuple(send), again=True)
 
 
-def messages(change: Reconfiguration, carry: Carry) -> tuple[m.Query, ...]:
+def messages(change: Reconfiguration, carry: RoleCopyBatch) -> tuple[m.Query, ...]:
     """The messages of a batch: only one, unless the size limit has dropped since the batch started."""
     head = (carry.attempt, change.electorate.polity, change.electorate.epoch)
     roles, tenures, ballot = carry.roles, carry.tenures, carry.ballot
@@ -132,19 +132,21 @@ def messages(change: Reconfiguration, carry: Carry) -> tuple[m.Query, ...]:
     return tuple(m.PrepareMany(*head, ballot, roles[part]) for part in parts)
 
 
-def _prepare(change: Reconfiguration, carry: Carry, now_s: float, rng: Randomness) -> Carry:
+def _prepare(change: Reconfiguration, carry: RoleCopyBatch, now_s: float, rng: Randomness) -> RoleCopyBatch:
     attempt = rng.id()
     ballot = Ballot(max(carry.highest_round + 1, rng.round_floor()), attempt)
-    return _asked(change, Carry(carry.roles, ballot.round, attempt, ballot, started_at_s=now_s), now_s)
+    return _asked(
+        change, RoleCopyBatch(carry.roles, ballot.round, attempt, ballot, started_at_s=now_s), now_s
+    )
 
 
-def _asked(change: Reconfiguration, carry: Carry, now_s: float) -> Carry:
+def _asked(change: Reconfiguration, carry: RoleCopyBatch, now_s: float) -> RoleCopyBatch:
     """The batch after its messages were sent. The wait grows: more requests only make slow voters slower."""
     asks = carry.asks + 1
     return carry._replace(asks=asks, wake_at_s=now_s + change.wait_s * min(asks, _LONGEST_WAIT))
 
 
-def _decided(change: Reconfiguration, carry: Carry) -> frozenset[str]:
+def _decided(change: Reconfiguration, carry: RoleCopyBatch) -> frozenset[str]:
     """The roles for which quorums of the old and of the new voters agree."""
     deciding = change.deciding
     if not deciding.is_quorum([v for v, agreed in carry.agreed if agreed]):  # a late promise adds no role
@@ -157,12 +159,12 @@ def _decided(change: Reconfiguration, carry: Carry) -> frozenset[str]:
 
 
 def _advance(
-    change: Reconfiguration, carry: Carry, decided: frozenset[str], now_s: float, rng: Randomness
+    change: Reconfiguration, carry: RoleCopyBatch, decided: frozenset[str], now_s: float, rng: Randomness
 ) -> Step[Reconfiguration]:
     """Continue with the roles for which enough voters agree, and defer the other roles."""
     if not decided and not change.message_bytes:
         wait_s = change.wait_s * (1 + rng.jitter())
-        later = Carry(carry.roles, carry.highest_round, wake_at_s=now_s + wait_s)
+        later = RoleCopyBatch(carry.roles, carry.highest_round, wake_at_s=now_s + wait_s)
         return Step(_with_wake_time(_replace_carry(change, carry, later)))
     roles = tuple(role for role in carry.roles if role in decided)
     deferred = tuple((carry.highest_round, role) for role in carry.roles if role not in decided)
@@ -186,7 +188,7 @@ def _advance(
     return Step(_with_wake_time(_replace_carry(change, carry, accept)), messages(change, accept))
 
 
-def _replace_carry(change: Reconfiguration, carry: Carry, *new: Carry) -> Reconfiguration:
+def _replace_carry(change: Reconfiguration, carry: RoleCopyBatch, *new: RoleCopyBatch) -> Reconfiguration:
     """Replace a batch by the `new` batches, or remove it if there are none."""
     carries = (new if old is carry else (old,) for old in change.carries)
     return change._replace(carries=tuple(chain.from_iterable(carries)))

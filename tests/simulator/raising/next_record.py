@@ -77,7 +77,7 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
     known = dict(change.found).get(digest)
     if known is not None:
         return _propose(change, known, now_s, codec)
-    return enter(change._replace(learning=epochs.Learning(rng.id(), digest)), Phase.LEARN, now_s, codec)
+    return enter(change._replace(learning=epochs.RecordFetch(rng.id(), digest)), Phase.LEARN, now_s, codec)
 
 
 def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
@@ -89,7 +89,7 @@ def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness
         return back_off(change, now_s, rng)
     if learned is None:
         return Step(change)
-    if isinstance(learned, epochs.Learning):
+    if isinstance(learned, epochs.RecordFetch):
         return enter(change._replace(learning=learned), Phase.LEARN, now_s, codec)
     if not change.electorate.is_followed_by(learned):
         return back_off(change, now_s, rng)

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, Roll
+from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
@@ -30,7 +30,7 @@ LIST_ASKS = 3
 
 def start(
     electorate: Electorate,
-    target: Roll | None,
+    target: VoterSet | None,
     *,
     node: str,
     alive: Collection[bytes] | None,

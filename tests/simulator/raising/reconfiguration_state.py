@@ -6,10 +6,14 @@ from typing import NamedTuple
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, Roll
+from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.machine import Progress
-from polity_cli.consensus.operation import Pace
-from polity_cli.consensus.reconfiguration_state import Carry, ReconfigurationOutcome, ReconfigurationPhase
+from polity_cli.consensus.operation import RetryTiming
+from polity_cli.consensus.reconfiguration_state import (
+    ReconfigurationOutcome,
+    ReconfigurationPhase,
+    RoleCopyBatch,
+)
 from tests.simulator.raising import inventory
 
 Registers = dict[str, m.Register]
@@ -62,7 +66,7 @@ class Reconfiguration(NamedTuple):
     """
 
     electorate: Electorate
-    target: Roll | None
+    target: VoterSet | None
     claim: bytes
     node: str
     alive: frozenset[bytes]
@@ -73,7 +77,7 @@ class Reconfiguration(NamedTuple):
     states: tuple[tuple[bytes, m.State], ...] = ()
     done_by: frozenset[bytes] = frozenset()
     has_offered: bool = False
-    learning: epochs.Learning | None = None
+    learning: epochs.RecordFetch | None = None
     found: tuple[tuple[bytes, Electorate], ...] = ()
     record: Electorate | None = None
     digest: bytes = b""
@@ -87,12 +91,12 @@ class Reconfiguration(NamedTuple):
     promise: Ballot = ZERO
     unheard: frozenset[bytes] = frozenset()
     roles: Waiting = ()
-    carries: tuple[Carry, ...] = ()
+    carries: tuple[RoleCopyBatch, ...] = ()
     apart: Waiting = ()
     paused_until_s: float = 0.0
     carried: tuple[str, ...] = ()
     message_bytes: int = 0
-    pace: Pace = Pace()
+    pace: RetryTiming = RetryTiming()
     leased_s: int = 0
     highest_round: int = 0
     attempts: int = 0

@@ -13,7 +13,7 @@ from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, DirectNetwork, connect
 from polity_cli.transport.exchange import path, silence
 from polity_cli.transport.exchange.path import Path, TcpInfo
-from polity_cli.transport.exchange.silence import Silence
+from polity_cli.transport.exchange.silence import ReplyTimer
 from polity_cli.wire import codec
 from tests.transport.agents import FakeSerf, Voter, agents
 from tests.transport.fakes import READ, Link, Serf, answer
@@ -29,7 +29,7 @@ def clock(monkeypatch):
 
 
 def test_a_voter_that_works_through_a_long_queue_never_hangs(clock):
-    voter = Silence()
+    voter = ReplyTimer()
     *queue, last = [voter.timed(bool) for _ in range(100)]
     for finish in queue:
         clock.now_s += 4

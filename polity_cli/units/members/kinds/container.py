@@ -7,15 +7,15 @@ from polity_cli.errors import BadInput
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.containers import STARTS_CONTAINER, Container, ContainerWatch, Sighting
+from polity_cli.units.members.containers import STARTS_CONTAINER, Container, ContainerState, ContainerWatch
 from polity_cli.units.members.engines import DOCKER, Throttle
-from polity_cli.units.members.kinds.interface import Roster
+from polity_cli.units.members.kinds.interface import ResourceContext
 from polity_cli.units.members.kinds.service import ServiceKind, sockets_of
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stacks import Stack
 from polity_cli.units.members.states import is_running
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _KNOWN_COMMANDS = "`run --name NAME`, `start NAME` or `docker compose -p NAME up`"
 
@@ -48,17 +48,17 @@ class ContainerKind(ServiceKind):
         if DOCKER in definition.before_mounts:
             raise BadInput(f"{DOCKER} could run containers without {definition.mounts[-1]}", hint=hint)
 
-    def revivals(self, definition: Definition, state: State) -> Iterator[Flaw]:
+    def revivals(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         container = Container.of(state)
         if container is None or self._is_engine_a_member(definition, state):
             return
         if revival := container.revival(state):
-            yield Flaw(Effect.UNGUARDED, *revival)
+            yield ServiceProblem(Effect.UNGUARDED, *revival)
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if self._workload(state) is None and STARTS_CONTAINER.search(state["ExecStart"]):
             hint = f"have {self.name} call {_KNOWN_COMMANDS} as root, without a variable in NAME"
-            yield Flaw(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)
+            yield ServiceProblem(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         if self._workload(state) is None:
@@ -82,22 +82,24 @@ class ContainerKind(ServiceKind):
 
     # At work
 
-    def sight(self, members: Roster, state: State) -> Sight:
+    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
         sight = super().sight(members, state)
         if self._is_engine_down(members, state):
             return sight
         outside = self._sight_of_workload(state)
         return sight if sight.lost and not outside.lost else outside
 
-    def _sight_of_workload(self, state: State) -> Sight:
+    def _sight_of_workload(self, state: State) -> ResourceObservation:
         sighting = self._watch.sight(state)
-        if sighting is Sighting.ENDED:
-            return Sight(lost=f"the container of {self.name} has ended")
-        if sighting is Sighting.UNKNOWN:
-            return Sight(doubt=f"the engine does not tell whether the container of {self.name} runs")
-        return Sight()
+        if sighting is ContainerState.ENDED:
+            return ResourceObservation(lost=f"the container of {self.name} has ended")
+        if sighting is ContainerState.UNKNOWN:
+            return ResourceObservation(
+                doubt=f"the engine does not tell whether the container of {self.name} runs"
+            )
+        return ResourceObservation()
 
-    def _is_engine_down(self, members: Roster, state: State) -> bool:
+    def _is_engine_down(self, members: ResourceContext, state: State) -> bool:
         """Return whether a client would wait at the socket for a daemon that only polity can start."""
         return self._is_engine_a_member(members.definition, state) and not is_running(members.states[DOCKER])
 
@@ -108,7 +110,7 @@ class ContainerKind(ServiceKind):
 
     # The stop
 
-    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if left := super().presence(members, state, is_thorough=is_thorough):
             return left
         workload = self._workload(state)
@@ -116,7 +118,7 @@ class ContainerKind(ServiceKind):
             return ""
         return self._throttle.presence(workload.presence, is_thorough=is_thorough)
 
-    def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
+    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         workload = self._workload(state)
         if self._is_engine_down(members, state):
             _close_sockets(members.states[DOCKER], steps)

@@ -8,7 +8,7 @@ from polity_cli.system import processes
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import engines
-from polity_cli.units.members.kinds.interface import Roster
+from polity_cli.units.members.kinds.interface import ResourceContext
 from polity_cli.units.members.kinds.service import ServiceKind
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 
@@ -28,7 +28,7 @@ class EngineKind(ServiceKind):
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
-    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if left := super().presence(members, state, is_thorough=is_thorough):
             return left
         return self._throttle.presence(self._left_containers, is_thorough=is_thorough)
@@ -37,7 +37,7 @@ class EngineKind(ServiceKind):
         left = engines.docker_processes()
         return f"the containers of {self.name} have left {processes.describe(left)}" if left else ""
 
-    def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
+    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """End the containers that a crash of the daemon, or its live-restore, has left."""
         super()._force(members, state, steps)
         if not (is_down(state) or steps.is_killed):

@@ -9,13 +9,13 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import ActiveState, LoadState, State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.mounts import Mount
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.units.tie import Tie
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.units.tie import ManagedService
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 
-class Roster(Protocol):
+class ResourceContext(Protocol):
     """What a kind may use of `Members`."""
 
     definition: Definition
@@ -56,28 +56,28 @@ class MemberKind(ABC):
         """Like `check`, for what depends on the other members. It comes after the search for flaws."""
         return
 
-    def flaw_of_file(self, state: State) -> Flaw | None:
+    def flaw_of_file(self, state: State) -> ServiceProblem | None:
         """Return why systemd has no usable file for the unit. No other flaw is sought then."""
         word = shell_word(self.name)
         if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
-            return Flaw(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
+            return ServiceProblem(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
         if state["LoadState"] == LoadState.MASKED:
-            return Flaw(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
+            return ServiceProblem(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
         if state["LoadState"] != LoadState.LOADED:
-            return Flaw(
+            return ServiceProblem(
                 Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` says why"
             )
         return None
 
     @abstractmethod
-    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         """Yield the flaws that polity's files cannot remove. `states` has all named units."""
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         """Yield the work that polity cannot check. The status shows it, and `add` gives its `caveats`."""
         yield from ()
 
-    def revivals(self, definition: Definition, state: State) -> Iterator[Flaw]:
+    def revivals(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         """Yield what would start the work without systemd. A plain tie only gets a warning for that."""
         yield from ()
 
@@ -105,10 +105,10 @@ class MemberKind(ABC):
     # Files
 
     @abstractmethod
-    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
         """Return the rest of the unit's drop-in, after the conditions in its section [Unit]."""
 
-    def other_drop_ins(self, tie: Tie, state: State) -> dict[str, str]:
+    def other_drop_ins(self, tie: ManagedService, state: State) -> dict[str, str]:
         """Return further drop-ins, by their paths in a folder of units. Each must name the permit."""
         return {}
 
@@ -123,25 +123,25 @@ class MemberKind(ABC):
     # At work
 
     @abstractmethod
-    def prepare_start(self, members: Roster) -> None:
+    def prepare_start(self, members: ResourceContext) -> None:
         """Do what must come before systemd starts the unit."""
 
     @abstractmethod
-    def sight(self, members: Roster, state: State) -> Sight:
+    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
         """Return what systemd's state does not tell, and note what the stop must check."""
 
-    def end_remains(self, members: Roster, state: State) -> bool:
+    def end_remains(self, members: ResourceContext, state: State) -> bool:
         """End what a crash has left. Returns whether the unit can start again."""
         return True
 
     # The stop
 
     @abstractmethod
-    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         """Return what shows that the work is still here. "" lets another node start."""
 
     @abstractmethod
-    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
         """Take the next step towards the end of the work. Returns what is left of it."""
 
     def is_stopping(self, state: State) -> bool:

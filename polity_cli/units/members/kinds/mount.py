@@ -15,12 +15,12 @@ from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import disks
-from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity, related
+from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity, related
 from polity_cli.units.members.mounts import Mount, is_of_the_system
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.units.tie import Tie
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.units.tie import ManagedService
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 FSTAB = "/etc/fstab"
 DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
@@ -44,19 +44,21 @@ class MountKind(MemberKind):
         if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
             raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
 
-    def flaw_of_file(self, state: State) -> Flaw | None:
+    def flaw_of_file(self, state: State) -> ServiceProblem | None:
         flaw = super().flaw_of_file(state)
         if flaw is None and not state["FragmentPath"]:
-            return Flaw(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
+            return ServiceProblem(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
         return flaw
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if state["TriggeredBy"]:
             hint = "remove the automount, and run `systemctl daemon-reload`"
-            yield Flaw(Effect.DOUBTFUL, f"{self.name} has an automount", hint)
+            yield ServiceProblem(Effect.DOUBTFUL, f"{self.name} has an automount", hint)
         if is_mounted_with_all(state["Where"], read(FSTAB)):
-            yield Flaw(Effect.UNGUARDED, f"`mount -a` would mount {state['Where']} on a standby", _FSTAB_HINT)
+            yield ServiceProblem(
+                Effect.UNGUARDED, f"`mount -a` would mount {state['Where']} on a standby", _FSTAB_HINT
+            )
         yield from _other_mounts_of_device(self.name, states)
 
     def needed_file(self, state: State) -> str:
@@ -74,10 +76,10 @@ class MountKind(MemberKind):
 
     # Files
 
-    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
         return "StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
 
-    def other_drop_ins(self, tie: Tie, state: State) -> dict[str, str]:
+    def other_drop_ins(self, tie: ManagedService, state: State) -> dict[str, str]:
         if state["SourcePath"] != FSTAB:
             return {}
         text = _any_disk_check(tie, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
@@ -88,25 +90,25 @@ class MountKind(MemberKind):
 
     # At work
 
-    def prepare_start(self, members: Roster) -> None:
+    def prepare_start(self, members: ResourceContext) -> None:
         members.mount(self.name)  # reads the unit now, because fstab may change before the stop
 
-    def sight(self, members: Roster, state: State) -> Sight:
+    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
         if not is_down(state):
             with suppress(Unfit, OSError):
                 members.mount(self.name).note_presence()
-        return Sight()
+        return ResourceObservation()
 
     # The stop
 
-    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         return members.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
 
     def is_stopping(self, state: State) -> bool:
         """A queued stop does not count: at a shutdown, it only waits for the supervisor."""
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
-    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
         left = members.presence(self.name, state)  # first, because it notes what is mounted
         if left and self.name in members.definition.mounts:
             self._note_disk(members, steps)
@@ -117,14 +119,14 @@ class MountKind(MemberKind):
             steps.attempt(self.name, "unmount", partial(members.mount(self.name).evict, signal_number=None))
         return left
 
-    def _note_disk(self, members: Roster, steps: StopSteps) -> None:
+    def _note_disk(self, members: ResourceContext, steps: StopSteps) -> None:
         """Note that the disk is mounted. It still writes after an unmount has taken it from the table."""
         mount = members.mount(self.name)
         if mount.has_disk and (self.name in steps.mounted or mount.note_presence()):
             steps.mounted.add(self.name)
             members.mounted_s = boottime_s()
 
-    def _evict(self, members: Roster, state: State, steps: StopSteps) -> None:
+    def _evict(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """Free the mount by force. systemd tries first, because it stops the users in their own way."""
         stop = steps.attempts.get((self.name, "stop"))
         was_repeated = stop is not None and stop.number > 1
@@ -153,11 +155,11 @@ def is_mounted_with_all(point: str, fstab: str) -> bool:
     return False
 
 
-def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator[Flaw]:
+def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield what a stop would unmount too, such as the other subvolumes of a btrfs."""
     mount = Mount.of(unit)
     points = set(mount.points_of_device())
-    tied = {name for tie in Tie.all() for name in tie.definition().mounts}
+    tied = {name for tie in ManagedService.all() for name in tie.definition().mounts}
     for name in tied - members.keys():
         with suppress(Unfit):  # a lost unit is a flaw of its own tie
             other = Mount.of(name)
@@ -165,10 +167,12 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
                 points.add(other.point)
     for point in sorted(points - {state["Where"] for state in members.values()}):
         text = f"{point} is on {mount.device} too, which only one node may use"
-        yield Flaw(Effect.DOUBTFUL, text, "name all mounts of that device in one `polity service add`")
+        yield ServiceProblem(
+            Effect.DOUBTFUL, text, "name all mounts of that device in one `polity service add`"
+        )
 
 
-def _any_disk_check(tie: Tie, mount_file: str, mount_drop_in: str) -> str:
+def _any_disk_check(tie: ManagedService, mount_file: str, mount_drop_in: str) -> str:
     """Return a drop-in for all instances of systemd-fsck@, which skips the one that a tied mount requires.
 
     An instance is named after its device. If a boot follows an edit of fstab, polity has not seen that name.

@@ -13,14 +13,14 @@ from polity_cli.system.log import logger
 from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
-from polity_cli.units.members.kinds.interface import MemberKind, Roster, activity
+from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity
 from polity_cli.units.members.mounts import point_of
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.states import is_dying, is_running, is_task, time_of
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
-from polity_cli.units.tie import Tie
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.units.tie import ManagedService
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _REMAINS_S = 4.0
 """The time that the other processes of a crashed service get to end, before a restart kills them."""
@@ -46,17 +46,17 @@ class ServiceKind(MemberKind):
                 hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
             )
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if re.search(r"\bpolity(_cli)? (run|service) ", state["ExecStart"]):
             where = f"`systemctl cat {shell_word(self.name)}` shows where"
             hint = f"{where}. Remove a role.conf, and run `systemctl daemon-reload`"
-            yield Flaw(Effect.DOUBTFUL, f"{self.name} runs under a role already", hint)
+            yield ServiceProblem(Effect.DOUBTFUL, f"{self.name} runs under a role already", hint)
         if is_task(state):
             hint = "schedule it with `polity job add` instead"
-            yield Flaw(Effect.UNFIT, f"{self.name} is a job, which ends by itself", hint)
+            yield ServiceProblem(Effect.UNFIT, f"{self.name} is a job, which ends by itself", hint)
         if "yes" in (state["RefuseManualStart"], state["RefuseManualStop"]):
-            yield Flaw(
+            yield ServiceProblem(
                 Effect.UNFIT, f"{self.name} refuses to be started or stopped", "tie the unit that starts it"
             )
         yield from login_sessions.flaws(state)
@@ -87,7 +87,7 @@ class ServiceKind(MemberKind):
 
     # Files
 
-    def drop_in(self, tie: Tie, definition: Definition, state: State) -> str:
+    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
         text = ""
         for earlier in definition.units[: definition.units.index(self.name)]:
             text += f"After={earlier}\n"
@@ -118,19 +118,19 @@ RestartPreventExitStatus=
 
     # At work
 
-    def prepare_start(self, members: Roster) -> None:
+    def prepare_start(self, members: ResourceContext) -> None:
         """A service needs nothing."""
 
-    def sight(self, members: Roster, state: State) -> Sight:
+    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
         login_sessions.claim(state)  # a new session changes no state of the unit
         if self.name in members.definition.units and self._has_lost_its_daemon(state):
-            return Sight(lost=f"{self.name} has no process left")
-        return Sight()
+            return ResourceObservation(lost=f"{self.name} has no process left")
+        return ResourceObservation()
 
     def _has_lost_its_daemon(self, state: State) -> bool:
         return has_lost_its_daemon(state)
 
-    def end_remains(self, members: Roster, state: State) -> bool:
+    def end_remains(self, members: ResourceContext, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands
             return True
         if is_dying(state) or members.processes_of(self.name):
@@ -147,20 +147,20 @@ RestartPreventExitStatus=
 
     # The stop
 
-    def presence(self, members: Roster, state: State, *, is_thorough: bool) -> str:
+    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if not is_down(state):
             return activity(self.name, state)
         left = members.processes_of(self.name)
         return f"{self.name} has left {processes.describe(left)}" if left else ""
 
-    def remove(self, members: Roster, state: State, steps: StopSteps) -> str:
+    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
         steps.ask_systemd(self.name, state)
         if left := members.presence(self.name, state):
             self._force(members, state, steps)
             return left
         return self._settle_debt(state, steps) if self.name.endswith(".service") else ""
 
-    def _force(self, members: Roster, state: State, steps: StopSteps) -> None:
+    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """End what systemd leaves: send TERM, and later KILL, to the processes that KillMode= has spared."""
         if not is_down(state):
             return

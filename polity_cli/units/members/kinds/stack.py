@@ -13,11 +13,11 @@ from polity_cli.units.members.compose_config import ComposeConfig
 from polity_cli.units.members.containers import REVIVING
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
-from polity_cli.units.members.sight import Sight
+from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stack_watch import StackWatch
 from polity_cli.units.members.stacks import Stack, StackContainer
 from polity_cli.units.members.states import is_up
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 
 class StackKind(ContainerKind):
@@ -53,7 +53,7 @@ class StackKind(ContainerKind):
                 hint="start the container again, or take its service out of the stack",
             )
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[Flaw]:
+    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         yield from super().flaws(states)
         if DOCKER in states:
             return
@@ -67,7 +67,7 @@ class StackKind(ContainerKind):
             if revived:
                 yield self._restart_policy(stack, {container.service for container in revived}, revived)
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[Flaw]:
+    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if DOCKER in definition.units:
             return
         stack = self._workload(state)
@@ -79,11 +79,11 @@ class StackKind(ContainerKind):
             hint = (
                 f"make `{shlex.join(stack.command.words)} config` work on this node, or {self._naming_hint}"
             )
-            yield Flaw(Effect.DOUBTFUL, text, hint)
+            yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
     def _restart_policy(
         self, stack: Stack, services: Iterable[str], containers: Iterable[StackContainer] = ()
-    ) -> Flaw:
+    ) -> ServiceProblem:
         text = f"the stack of {self.name} has a restart policy, so Docker may start it on a standby"
         hint = (
             f'set `restart: "no"` for {", ".join(sorted(services))} in the Compose file of '
@@ -91,7 +91,7 @@ class StackKind(ContainerKind):
         )
         if names := [container.name for container in containers]:
             hint += f", and run `{shlex.join([stack.engine, 'update', '--restart=no', *names])}`"
-        return Flaw(Effect.UNGUARDED, text, hint)
+        return ServiceProblem(Effect.UNGUARDED, text, hint)
 
     @property
     def _naming_hint(self) -> str:
@@ -108,5 +108,5 @@ class StackKind(ContainerKind):
 
     # At work
 
-    def _sight_of_workload(self, state: State) -> Sight:
+    def _sight_of_workload(self, state: State) -> ResourceObservation:
         return self._stack_watch.sight(self._workload(state), state)

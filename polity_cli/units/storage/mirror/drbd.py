@@ -5,7 +5,7 @@ import re
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.storage.devices import program
-from polity_cli.units.storage.mirror.rules import DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
 
 _STATUS = "/proc/drbd"
 _ANSWER_S = 60.0
@@ -48,17 +48,17 @@ def has_primary() -> bool:
     return " ro:Primary/" in status()
 
 
-def observe(minor: int) -> Half:
+def observe(minor: int) -> ReplicaState:
     """Return the state of a device."""
     blocks = re.split(r"(?m)^ *(?=\d+: cs:)", status())
     block = next((block for block in blocks if block.startswith(f"{minor}: ")), "")
     found = _DEVICE.search(block)
     if found is None:
-        return Half()
+        return ReplicaState()
     progress = re.search(r"sync'ed: *(\d+)", block)
     # While a copy is behind, the same counter only shows what the next resync will send.
     differing = re.search(r"oos:(\d+)", block) if "ds:UpToDate/UpToDate" in block else None
-    return Half(
+    return ReplicaState(
         link=_link(found["link"]),
         disk=_disk_state(found["disk"]),
         peer_disk=_disk_state(found["peer_disk"]),

@@ -4,16 +4,16 @@ from typing import NamedTuple
 
 from polity_cli.system.clock import utc
 from polity_cli.units.storage.mirror import rules
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink
+from polity_cli.units.storage.mirror.rules import Current, DiskState, MirrorLink, ReplicaState
 from polity_cli.wire.mirrors import DiskMatch, MirrorState
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 
 class MirrorView(NamedTuple):
     """A half, and what the mark has last said. `current` is None until the voters have answered."""
 
     resource: str
-    half: Half
+    half: ReplicaState
     current: Current | None = None
     only_copy_on: str = ""
     since_at: int = 0
@@ -42,12 +42,12 @@ def _disk_match(current: Current | None) -> DiskMatch:
     return DiskMatch.UNCONFIRMED if current is Current.UNCONFIRMED else DiskMatch.NOT_NAMED
 
 
-def _awaits_proof(half: Half) -> bool:
+def _awaits_proof(half: ReplicaState) -> bool:
     """Return whether the resync is over, but this half could not yet take over from a dead holder."""
     return half.is_in_sync and rules.needs_answer(half)
 
 
-def _state_of(half: Half) -> MirrorState:
+def _state_of(half: ReplicaState) -> MirrorState:
     cases = {
         MirrorState.DOWN: half.link is MirrorLink.DOWN,
         MirrorState.DISKLESS: half.disk is DiskState.DISKLESS,
@@ -60,37 +60,41 @@ def _state_of(half: Half) -> MirrorState:
     return next((state for state, applies in cases.items() if applies), MirrorState.INCOMPLETE)
 
 
-def obstacle(view: MirrorView) -> Flaw:
+def obstacle(view: MirrorView) -> ServiceProblem:
     """Say why a half cannot work."""
-    return Flaw(Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do")
+    return ServiceProblem(
+        Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do"
+    )
 
 
-def unidentified(resource: str, error: str) -> Flaw:
+def unidentified(resource: str, error: str) -> ServiceProblem:
     """Describe a failure to read the ID of the attached disk."""
-    return Flaw(
+    return ServiceProblem(
         Effect.DOUBTFUL,
         f"polity cannot identify the disk of {resource}: {error}",
         f"if the disk was enlarged, run `drbdadm resize {resource}`; otherwise see `journalctl -k`",
     )
 
 
-def unsaved_note(resource: str, error: str) -> Flaw:
+def unsaved_note(resource: str, error: str) -> ServiceProblem:
     """Describe a failure to write the note that the handler needs."""
-    return Flaw(Effect.DOUBTFUL, f"polity cannot save the state of {resource}: {error}", "check `df /run`")
+    return ServiceProblem(
+        Effect.DOUBTFUL, f"polity cannot save the state of {resource}: {error}", "check `df /run`"
+    )
 
 
-def pending_resize(resource: str) -> Flaw:
+def pending_resize(resource: str) -> ServiceProblem:
     """Describe a disk that has grown. DRBD 8.4.11 can deadlock if it resizes itself during a handshake."""
-    return Flaw(
+    return ServiceProblem(
         Effect.DOUBTFUL,
         f"the disk of {resource} has grown but DRBD was not resized, so a reconnection can hang the writes",
         f"enlarge the other disk too, and run `drbdadm resize {resource}` before any reboot or disconnect",
     )
 
 
-def stuck_resync(resource: str) -> Flaw:
+def stuck_resync(resource: str) -> ServiceProblem:
     """Describe a primary that does not get past the exchange of bitmaps."""
-    return Flaw(
+    return ServiceProblem(
         Effect.DOUBTFUL,
         f"DRBD is stuck at the start of a resync of {resource} (WFBitMapS), which can hang all writes",
         "see `journalctl -k`. If DRBD has deadlocked, this node may need a reset",

@@ -63,7 +63,7 @@ def all_notes() -> list[Note]:
 
 
 def was_proven(resource: str) -> bool:
-    """Return what a supervisor has last noted for `Half.was_proven` since the boot."""
+    """Return what a supervisor has last noted for `ReplicaState.was_proven` since the boot."""
     try:
         return Note.load(resource).was_proven
     except Unfit:

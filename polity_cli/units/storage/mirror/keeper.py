@@ -23,7 +23,7 @@ from polity_cli.units.storage.mirror.findings import MirrorView
 from polity_cli.units.storage.mirror.handler import Note
 from polity_cli.units.storage.mirror.marks import Copy
 from polity_cli.units.storage.mirror.resources import Resource
-from polity_cli.units.storage.mirror.rules import Current, DiskState, Half, MirrorLink, PeerCopy
+from polity_cli.units.storage.mirror.rules import Current, DiskState, MirrorLink, PeerCopy, ReplicaState
 
 _SETTLING_S = 15.0
 """After a change, each check reads the mark for so long. The other half may notice it a time-out later."""
@@ -41,10 +41,10 @@ _MANUAL_COMMAND_S = 1.5
 """`drbdadm up` and `down` pass through the state StandAlone, and fail if polity connects at that moment."""
 
 
-class Keeper:
+class MirrorController:
     def __init__(self, resource: Resource, role: str) -> None:
         self.resource = resource
-        self.view = MirrorView(resource.name, Half())
+        self.view = MirrorView(resource.name, ReplicaState())
         self.repair_error = ""
         self.identity_error = ""
         self.note_error = ""
@@ -82,7 +82,7 @@ class Keeper:
     def is_disk_known(self) -> bool:
         return bool(self._note.disk_id)
 
-    def observe(self) -> Half:
+    def observe(self) -> ReplicaState:
         """Return the state of DRBD now, without accessing the disk or the configuration. Raises Unfit."""
         half = self._with_proof(drbd.observe(self.resource.minor))
         earlier = self.view.half
@@ -95,7 +95,7 @@ class Keeper:
         self.view = self.view._replace(half=half)
         return half
 
-    def _with_proof(self, half: Half) -> Half:
+    def _with_proof(self, half: ReplicaState) -> ReplicaState:
         self._has_asked &= half.is_up_to_date
         was_proven = self._note.was_proven and half.is_up_to_date
         half = half._replace(was_proven=was_proven, has_asked=self._has_asked)
@@ -103,7 +103,7 @@ class Keeper:
         has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
         return half._replace(was_proven=was_proven or (has_lasted and not rules.needs_answer(half)))
 
-    def _observe_with_identity(self) -> Half:
+    def _observe_with_identity(self) -> ReplicaState:
         """Like `observe`, but also read the disk's ID if the disk may have changed.
 
         A detached disk keeps its ID, so that a primary whose disk has failed can still release the mark.

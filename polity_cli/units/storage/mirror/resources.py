@@ -13,7 +13,7 @@ from polity_cli.units.members.disks import SYSTEM_PATH
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import configuration, drbd, handler
 from polity_cli.units.storage.mirror.configuration import ConfigSection, Fallback
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _HANDLER = re.compile(r"(\S*polity) service fence-peer")
 _RESETS_MACHINE = re.compile(r"sysrq-trigger|(?<![\w.-])(reboot|halt|poweroff|shutdown)(?![\w./-])")
@@ -25,23 +25,23 @@ _HANDLER_NAMES = (
 _OTHER_FENCES = f"see {manual_page('recipes/mirror.md')}, or choose another fence"
 
 
-class _Need(NamedTuple):
+class _RequiredSetting(NamedTuple):
     section: str
     option: str
     value: str
 
 
 _NEEDS = (
-    _Need("disk", "fencing", "resource-and-stonith"),
-    _Need("disk", "on-io-error", "detach"),
-    _Need("net", "protocol", "C"),
-    _Need("net", "allow-two-primaries", "no"),
+    _RequiredSetting("disk", "fencing", "resource-and-stonith"),
+    _RequiredSetting("disk", "on-io-error", "detach"),
+    _RequiredSetting("net", "protocol", "C"),
+    _RequiredSetting("net", "allow-two-primaries", "no"),
     # With any other value, DRBD discards data without asking the voters.
-    _Need("net", "after-sb-0pri", "disconnect"),
-    _Need("net", "after-sb-1pri", "disconnect"),
-    _Need("net", "after-sb-2pri", "disconnect"),
-    _Need("net", "rr-conflict", "disconnect"),
-    _Need("options", "on-no-data-accessible", "io-error"),
+    _RequiredSetting("net", "after-sb-0pri", "disconnect"),
+    _RequiredSetting("net", "after-sb-1pri", "disconnect"),
+    _RequiredSetting("net", "after-sb-2pri", "disconnect"),
+    _RequiredSetting("net", "rr-conflict", "disconnect"),
+    _RequiredSetting("options", "on-no-data-accessible", "io-error"),
 )
 
 
@@ -151,7 +151,7 @@ def find_supported(sources: Sequence[str]) -> Resource:
     return resource
 
 
-def flaws(resource: Resource) -> Iterator[Flaw]:
+def flaws(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield what keeps DRBD from asking polity, now or after a boot. Raises Unfit."""
     adjust = f"run `drbdadm adjust {resource.name}`"
     lines = _lacking_lines({"fencing": "dont-care", **resource.options})
@@ -167,26 +167,26 @@ def flaws(resource: Resource) -> Iterator[Flaw]:
         if "fence-peer" in resource.options and not resource.asks_polity:
             text += f": DRBD runs `{resource.options['fence-peer']}` instead"
             hint = f"delete that `fence-peer` or `outdate-peer` line, since only the first one counts; {hint}"
-        yield Flaw(Effect.UNFIT, text, hint)
+        yield ServiceProblem(Effect.UNFIT, text, hint)
     elif lines := _lacking_lines(_options_in_force(resource)):
-        yield Flaw(Effect.UNFIT, f"DRBD runs {resource.name} without `{' '.join(lines)}`", adjust)
+        yield ServiceProblem(Effect.UNFIT, f"DRBD runs {resource.name} without `{' '.join(lines)}`", adjust)
 
 
-def warnings(resource: Resource) -> Iterator[Flaw]:
+def warnings(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield the settings and errors that are risky, but do not prevent a failover. Raises Unfit."""
     name = resource.name
     yield from errors_elsewhere(resource)
     in_force = _options_in_force(resource)
     for option in ("disk-flushes", "md-flushes"):
         if "no" in (resource.options.get(option), in_force.get(option)):
-            yield Flaw(
+            yield ServiceProblem(
                 Effect.DOUBTFUL,
                 f"DRBD's resource {name} has `{option} no`, so a power failure can lose confirmed writes "
                 "unless the disk's write cache is battery-backed",
                 f"remove that setting from /etc/drbd.d, and run `drbdadm adjust {name}`",
             )
     if "become-primary-on" in resource.options:
-        yield Flaw(
+        yield ServiceProblem(
             Effect.DOUBTFUL,
             f"DRBD's resource {name} has `become-primary-on`, so drbd.service can promote a node "
             "that does not hold the role",
@@ -194,7 +194,7 @@ def warnings(resource: Resource) -> Iterator[Flaw]:
         )
     for event in _HANDLER_NAMES:
         if _RESETS_MACHINE.search(resource.options.get(event, "")):
-            yield Flaw(
+            yield ServiceProblem(
                 Effect.DOUBTFUL,
                 f"the `{event}` handler of DRBD's resource {name} reboots or halts the machine, "
                 "which stops all its services",
@@ -202,10 +202,10 @@ def warnings(resource: Resource) -> Iterator[Flaw]:
             )
 
 
-def errors_elsewhere(resource: Resource) -> Iterator[Flaw]:
+def errors_elsewhere(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield the error in another resource's file, if there is one."""
     if resource.fallback:
-        yield Flaw(
+        yield ServiceProblem(
             Effect.DOUBTFUL,
             f"DRBD's configuration has an error unrelated to {resource.name}: {resource.fallback.error}",
             f"correct that file, and check with `drbdadm dump`. {resource.name} can still fail over",

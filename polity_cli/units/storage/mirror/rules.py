@@ -60,7 +60,7 @@ class DiskState(StrEnum):
     UNKNOWN = "DUnknown"
 
 
-class Half(NamedTuple):
+class ReplicaState(NamedTuple):
     """What DRBD shows on this node. It notices a lost link only after a time-out."""
 
     link: MirrorLink = MirrorLink.DOWN
@@ -113,7 +113,7 @@ class Half(NamedTuple):
         return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
 
 
-def needs_answer(half: Half) -> bool:
+def needs_answer(half: ReplicaState) -> bool:
     """Return whether only the primary can prove this copy, by an answer in the mark.
 
     The last packet of a resync can be lost. The primary then takes this copy for incomplete, and freezes
@@ -122,12 +122,12 @@ def needs_answer(half: Half) -> bool:
     return half.is_peer_primary and not half.was_proven
 
 
-def is_answered(current: Current, half: Half) -> bool:
+def is_answered(current: Current, half: ReplicaState) -> bool:
     """Return whether the other half has seen this copy up to date, after this half has."""
     return half.has_asked and current is Current.BOTH
 
 
-def may_work_alone(current: Current, half: Half) -> bool:
+def may_work_alone(current: Current, half: ReplicaState) -> bool:
     """Return whether this half may win the mark.
 
     A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
@@ -139,7 +139,7 @@ def may_work_alone(current: Current, half: Half) -> bool:
     return half.is_proven and current not in (Current.OTHER, Current.UNKNOWN)
 
 
-def may_promote(current: Current, half: Half) -> bool:
+def may_promote(current: Current, half: ReplicaState) -> bool:
     """Return whether this half may become the primary.
 
     DRBD does not ask the handler if its peer is diskless, or if it remembers that peer as outdated.
@@ -155,7 +155,7 @@ def may_promote(current: Current, half: Half) -> bool:
     return may_work_alone(current, half)
 
 
-def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | None:
+def next_mark(current: Current, half: ReplicaState, *, is_working: bool) -> Current | None:
     """Return what this half should write, if anything. `is_working` says that it has the work lock."""
     serves = is_working and half.is_primary
     if current is Current.OTHER:  # this half may still show a link whose loss the other has acted on
@@ -177,12 +177,12 @@ def next_mark(current: Current, half: Half, *, is_working: bool) -> Current | No
     return None
 
 
-def must_discard(current: Current, half: Half, peer: PeerCopy) -> bool:
+def must_discard(current: Current, half: ReplicaState, peer: PeerCopy) -> bool:
     """Return whether this node gives up its own changes if DRBD finds a split brain."""
     return current is Current.OTHER and peer is PeerCopy.CURRENT and not half.is_primary
 
 
-def must_keep_apart(current: Current, half: Half, peer: PeerCopy) -> bool:
+def must_keep_apart(current: Current, half: ReplicaState, peer: PeerCopy) -> bool:
     """Return whether the nodes must not connect, because nobody knows which of their copies is better.
 
     Connecting without discarding is not enough, since a peer on version 0.3.0 discards its own data.
@@ -190,12 +190,12 @@ def must_keep_apart(current: Current, half: Half, peer: PeerCopy) -> bool:
     return half.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
 
 
-def may_preempt(current: Current, half: Half) -> bool:
+def may_preempt(current: Current, half: ReplicaState) -> bool:
     """Return whether the node with the work lock may cut the link to a peer that stays primary."""
     return half.is_peer_primary and half.was_proven and may_work_alone(current, half)
 
 
-def must_disconnect(half: Half) -> bool:
+def must_disconnect(half: ReplicaState) -> bool:
     """Return whether a primary must stop calling its peer before it is demoted.
 
     DRBD thaws a stale primary that meets a diskless secondary.
@@ -203,7 +203,7 @@ def must_disconnect(half: Half) -> bool:
     return half.disk is DiskState.DISKLESS and half.link is MirrorLink.CONNECTING
 
 
-def must_stop(current: Current, half: Half) -> bool:
+def must_stop(current: Current, half: ReplicaState) -> bool:
     """Return whether the work on this half cannot go on."""
     if not half.is_primary or not (half.is_up_to_date or half.is_peer_up_to_date):
         return True

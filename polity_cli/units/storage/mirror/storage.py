@@ -17,10 +17,10 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.storage.mirror import drbd, findings, handler, identity, nfs, resources, rules
-from polity_cli.units.storage.mirror.keeper import Keeper
+from polity_cli.units.storage.mirror.keeper import MirrorController
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
-from polity_cli.wire.ties import Effect, Flaw
+from polity_cli.wire.ties import Effect, ServiceProblem
 
 _DRBD_HINT = "see `drbdadm dump` and the kernel's log"
 _PROMOTION_S = 60.0
@@ -49,7 +49,7 @@ class MirrorStorage(Storage):
     def __init__(self, definition: Definition, mirrored: Sequence[str]) -> None:
         self._definition = definition
         self._mirrored = mirrored
-        self._configuration_flaw: Flaw | None = None
+        self._configuration_flaw: ServiceProblem | None = None
         self._next_reading_s = -inf
 
     def resource(self) -> Resource:
@@ -57,7 +57,7 @@ class MirrorStorage(Storage):
         return resources.find_supported(devices.sources_of(self._definition))
 
     @cached_property
-    def _keeper(self) -> Keeper:
+    def _keeper(self) -> MirrorController:
         try:
             resource = self.resource()
         except Unfit:
@@ -66,7 +66,7 @@ class MirrorStorage(Storage):
             if running is None:
                 raise
             resource = running
-        return Keeper(resource, self._definition.role)
+        return MirrorController(resource, self._definition.role)
 
     def _read_configuration(self, *, force: bool = False) -> None:
         keeper = self._keeper
@@ -76,7 +76,7 @@ class MirrorStorage(Storage):
             keeper.reconfigure(resources.find(self._mirrored[0]))
             self._configuration_flaw = None
         except Unfit as error:
-            self._configuration_flaw = Flaw(Effect.UNFIT, str(error), error.hint)
+            self._configuration_flaw = ServiceProblem(Effect.UNFIT, str(error), error.hint)
         self._next_reading_s = boottime_s() + _CONFIGURATION_S
 
     # For commands and the inspection
@@ -93,7 +93,7 @@ class MirrorStorage(Storage):
             )
         return [f"{flaw.text}; {flaw.hint}" for flaw in resources.warnings(resource)]
 
-    def flaws(self) -> Iterator[Flaw]:
+    def flaws(self) -> Iterator[ServiceProblem]:
         try:
             resource = self.resource()
             yield from resources.flaws(resource)
@@ -102,12 +102,12 @@ class MirrorStorage(Storage):
                 if identity.needs_resize(resource.minor):
                     yield findings.pending_resize(resource.name)
         except Unfit as error:
-            yield Flaw(Effect.UNFIT, str(error), error.hint)
+            yield ServiceProblem(Effect.UNFIT, str(error), error.hint)
 
-    def flaws_without_fence(self) -> Iterator[Flaw]:
+    def flaws_without_fence(self) -> Iterator[ServiceProblem]:
         for resource in map(resources.find, self._mirrored):
             if not resources.guards_itself(resource):
-                yield Flaw(
+                yield ServiceProblem(
                     Effect.DOUBTFUL,
                     f"DRBD's resource {resource.name} has neither fencing nor a quorum, so a stale copy can "
                     "take over, and confirmed writes are then lost",
@@ -146,7 +146,7 @@ class MirrorStorage(Storage):
         view = self._keeper.check(client, is_working=False)
         return self._condition(self._local_obstacle() if view.may_promote else findings.obstacle(view))
 
-    def _local_obstacle(self) -> Flaw | None:
+    def _local_obstacle(self) -> ServiceProblem | None:
         """Return why the handler could not record a promotion of this node, if there is a reason."""
         keeper = self._keeper
         if keeper.note_error:
@@ -188,7 +188,7 @@ class MirrorStorage(Storage):
             view = keeper.check(access.client, is_working=True)
         except (Unfit, OSError) as error:  # DRBD itself freezes the writes if they become unsafe
             text = f"polity cannot check the mirror: {error}"
-            return Condition(flaws=(Flaw(Effect.DOUBTFUL, text, _DRBD_HINT),))
+            return Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, text, _DRBD_HINT),))
         if keeper.frozen_s >= _STALLED_S:
             keeper.may_thaw(access.client)
         must_stop = view.current is not None and rules.must_stop(view.current, view.half)
@@ -234,7 +234,7 @@ class MirrorStorage(Storage):
         if not self._keeper.observe().is_primary:
             drbd.run("drbdsetup", "down", self._keeper.resource.name, timeout_s=_LEAVE_S)
 
-    def _condition(self, unfit: Flaw | None) -> Condition:
+    def _condition(self, unfit: ServiceProblem | None) -> Condition:
         keeper = self._keeper
         flaws = [self._configuration_flaw] if self._configuration_flaw else []
         if not flaws:
@@ -242,7 +242,7 @@ class MirrorStorage(Storage):
         if keeper.is_stuck:
             flaws.append(findings.stuck_resync(keeper.resource.name))
         if keeper.repair_error:
-            flaws.append(Flaw(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
+            flaws.append(ServiceProblem(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
         if keeper.note_error:
             flaws.append(findings.unsaved_note(keeper.resource.name, keeper.note_error))
         if keeper.identity_error:

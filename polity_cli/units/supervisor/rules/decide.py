@@ -4,8 +4,8 @@ from collections.abc import Callable
 from logging import DEBUG
 
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import changes, ending, idle, obedience, working
-from polity_cli.units.supervisor.rules.decision import Decision, Remark, RuleState, Transition
+from polity_cli.units.supervisor.rules import changes, ending, idle, request_rules, working
+from polity_cli.units.supervisor.rules.decision import Decision, LogLine, RuleState, Transition
 from polity_cli.units.supervisor.rules.facts import Facts
 
 RULES: dict[Mode, Callable[[RuleState, Facts], Decision | Transition]] = {
@@ -28,10 +28,10 @@ RULES: dict[Mode, Callable[[RuleState, Facts], Decision | Transition]] = {
 
 def decide(state: RuleState, facts: Facts) -> Decision:
     """Follow the transitions to the mode that fits the facts, and return its decision."""
-    remarks: list[Remark] = []
+    remarks: list[LogLine] = []
     result = RULES[state.mode](idle.after_start_by_person(state, facts), facts)
     while isinstance(result, Transition):
-        remarks += [Remark(DEBUG, f"{facts.job.role}: {result.why}"), *result.remarks]
+        remarks += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.remarks]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
     decision = result._replace(remarks=(*remarks, *result.remarks))
-    return obedience.answered_in_time(changes.with_verdict(decision, facts), facts)
+    return request_rules.answered_in_time(changes.with_verdict(decision, facts), facts)

@@ -10,7 +10,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.run.work import Ended
-from polity_cli.units.members.duty import MemberWish
+from polity_cli.units.members.duty import ResourceRequest
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.report import Phase
@@ -38,7 +38,7 @@ class Stopping(NamedTuple):
     began_s: float = 0.0
     kill_at_s: float = inf
     may_last: bool = False
-    """Whether `Errand.EXTEND_STOP` may put the kill off."""
+    """Whether `BackgroundTask.EXTEND_STOP` may put the kill off."""
     is_sick: bool = False
     """Whether failed health checks excuse a stop command that fails."""
     is_excused: bool = False
@@ -64,7 +64,7 @@ class RuleState(NamedTuple):
     """Whether the latest pin stands in for a pause."""
 
 
-class Errand(Enum):
+class BackgroundTask(Enum):
     """Work that needs the voters. Each runs in a thread, again and again for as long as it is wanted."""
 
     STAND = auto()
@@ -102,7 +102,7 @@ class Timers(NamedTuple):
 NO_TIMERS = Timers(fence_s=inf)
 
 
-class Checking(NamedTuple):
+class HealthCheckPlan(NamedTuple):
     """The health checks of the members as they run since `Readiness.changed_s`."""
 
     changed_s: float
@@ -113,7 +113,7 @@ class Checking(NamedTuple):
     """Whether a passed check is awaited, so that extra checks should run ahead of the interval."""
 
 
-class Showing(NamedTuple):
+class SupervisorStatus(NamedTuple):
     """What the supervisor says of itself."""
 
     text: str
@@ -122,13 +122,13 @@ class Showing(NamedTuple):
     why: str = ""
     level: int = DEBUG
     note: str = ""
-    """For `Errand.NOTE_UNFIT`."""
+    """For `BackgroundTask.NOTE_UNFIT`."""
     without_mount: tuple[str, ...] = ()
     is_down: bool = False
     missing_layer: str = ""
 
 
-class Remark(NamedTuple):
+class LogLine(NamedTuple):
     """A line for the log."""
 
     level: int
@@ -137,23 +137,23 @@ class Remark(NamedTuple):
 
 class Decision(NamedTuple):
     state: RuleState
-    showing: Showing
+    showing: SupervisorStatus
     timers: Timers
-    members: MemberWish = MemberWish()
-    errands: tuple[Errand, ...] = ()
-    checking: Checking | None = None
+    members: ResourceRequest = ResourceRequest()
+    errands: tuple[BackgroundTask, ...] = ()
+    checking: HealthCheckPlan | None = None
     replaces: bool = False
     """Whether to execute the program of the pending order now."""
     answer: str | None = None
     """Ends the pending order: why it has failed, or ""."""
-    remarks: tuple[Remark, ...] = ()
+    remarks: tuple[LogLine, ...] = ()
     wake_s: float = inf
     """When the decision changes without any event."""
     rolls_back: str = ""
     """The failure for which the pending change must be rolled back."""
     keeps_change: bool = False
 
-    def with_errand(self, errand: Errand) -> "Decision":
+    def with_errand(self, errand: BackgroundTask) -> "Decision":
         return self._replace(errands=(*self.errands, errand))
 
     def waking_by(self, at_s: float) -> "Decision":
@@ -166,4 +166,4 @@ class Transition(NamedTuple):
     mode: Mode
     state: RuleState
     why: str
-    remarks: tuple[Remark, ...] = ()
+    remarks: tuple[LogLine, ...] = ()

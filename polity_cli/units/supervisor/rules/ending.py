@@ -7,21 +7,21 @@ from polity_cli.run import reasons
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import Duty, MemberWish
+from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.removal import BLOCKED_S
 from polity_cli.units.members.starts import StartProgress
-from polity_cli.units.supervisor.orders import LetGo
+from polity_cli.units.supervisor.orders import Unmanage
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import deadlines, obedience
+from polity_cli.units.supervisor.rules import deadlines, request_rules
 from polity_cli.units.supervisor.rules.decision import (
     NO_TIMERS,
     RETRY_S,
+    BackgroundTask,
     Decision,
-    Errand,
-    Remark,
+    LogLine,
     RuleState,
-    Showing,
     Stopping,
+    SupervisorStatus,
     Timers,
     Transition,
 )
@@ -37,8 +37,13 @@ SLOW_STOP_S = 90.0
 """Any stop that takes longer is reported. It is systemd's default limit."""
 _LAST_ATTEMPTS = 2
 """To give the lock back, if the supervisor must end. Its successor tries again."""
-_MAY_GET_LOCK = (Errand.TAKE_LOCK, Errand.RESUME_LOCK)
-_BEFORE_GIVING_BACK = (*_MAY_GET_LOCK, Errand.NOTE_UNFIT, Errand.DROP_ROLE, Errand.REGAIN_ROLE)
+_MAY_GET_LOCK = (BackgroundTask.TAKE_LOCK, BackgroundTask.RESUME_LOCK)
+_BEFORE_GIVING_BACK = (
+    *_MAY_GET_LOCK,
+    BackgroundTask.NOTE_UNFIT,
+    BackgroundTask.DROP_ROLE,
+    BackgroundTask.REGAIN_ROLE,
+)
 
 
 # The ways into a stop
@@ -58,11 +63,11 @@ def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_STAR
 
 def fail(state: RuleState, facts: Facts, why: str) -> Transition:
     role, _ = facts.leases
-    remark = Remark(ERROR, f"{role.tenure.holder} gives {role.text} back: {why}")
+    remark = LogLine(ERROR, f"{role.tenure.holder} gives {role.text} back: {why}")
     return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark)
 
 
-def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: Remark) -> Transition:
+def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: LogLine) -> Transition:
     """End a term.
 
     The work lock keeps other supervisors waiting, so a stop gets the units' own time. But a plain tie may
@@ -99,7 +104,7 @@ def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
         return _gone(state)
     if facts.now_s >= state.stopping.began_s + (SLOW_STOP_S if stop.is_under_way else BLOCKED_S):
         return Transition(Mode.BLOCKED, _without_order(state), f"is blocked, because {stop.left}")
-    return _pressing(state, facts, Showing(f"stops {facts.definition.text}", _phase(state, facts)))
+    return _pressing(state, facts, SupervisorStatus(f"stops {facts.definition.text}", _phase(state, facts)))
 
 
 def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -112,19 +117,19 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.ENDED, state, "keeps the work lock, because a member may still be here")
     text = f"blocked: {stop.left}"
     if stop.is_unchecked:
-        showing = Showing(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
+        showing = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
     else:
-        showing = Showing(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
-    decision = _pressing(state, facts, showing).with_errand(Errand.NOTE_UNFIT)
+        showing = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
+    decision = _pressing(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
     if facts.role.lease is not None and not facts.role.is_dropped:  # a holder seems to do its work
-        decision = decision.with_errand(Errand.DROP_ROLE)
+        decision = decision.with_errand(BackgroundTask.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
 
 
 def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
     """Note a person's stop that came so shortly before the end of the term that no snapshot had shown it."""
     members = facts.members
-    if members.duty is not Duty.STOP or members.snapshot is None or not state.progress.marks:
+    if members.duty is not ResourceGoal.STOP or members.snapshot is None or not state.progress.marks:
         return state
     stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.snapshot))
     return state._replace(stopped_s=stopped_s, progress=StartProgress())
@@ -136,7 +141,7 @@ def _gone(state: RuleState) -> Transition:
     return Transition(Mode.RELEASING, state, "frees its locks that are not pinned, because no member is here")
 
 
-def _pressing(state: RuleState, facts: Facts, showing: Showing) -> Decision:
+def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
     """Keep the lock, hurry when half of the time is over, and kill at its end."""
     now_s = facts.now_s
     lock = facts.lock.lease
@@ -151,13 +156,15 @@ def _pressing(state: RuleState, facts: Facts, showing: Showing) -> Decision:
         state,
         showing,
         deadlines.during_stop(lock, kill_at_s, now_s),
-        MemberWish(Duty.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s),
+        ResourceRequest(
+            ResourceGoal.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s
+        ),
         wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
     )
-    if (lock is None or lock.lost) and Errand.TAKE_LOCK not in facts.busy:
-        decision = decision.with_errand(Errand.RESUME_LOCK)
+    if (lock is None or lock.lost) and BackgroundTask.TAKE_LOCK not in facts.busy:
+        decision = decision.with_errand(BackgroundTask.RESUME_LOCK)
     if state.stopping.may_last and now_s < own_limit_s:
-        decision = decision.with_errand(Errand.EXTEND_STOP)
+        decision = decision.with_errand(BackgroundTask.EXTEND_STOP)
     return decision
 
 
@@ -165,22 +172,22 @@ def _pressing(state: RuleState, facts: Facts, showing: Showing) -> Decision:
 
 
 def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
-    if facts.role.lease is None and Errand.FREE_LOCKS not in facts.busy and facts.stray:
+    if facts.role.lease is None and BackgroundTask.FREE_LOCKS not in facts.busy and facts.stray:
         return clear(state, facts, facts.stray)
     if state.stopping.is_for_order and not facts.lock.is_owed and _can_hand_over(state, facts):
         return Transition(Mode.HANDING_OVER, state, "keeps the role, because its new line starts the members")
-    showing = Showing(f"has stopped {facts.definition.text}", _phase(state, facts))
+    showing = SupervisorStatus(f"has stopped {facts.definition.text}", _phase(state, facts))
     if facts.lock.failures:
         showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
-    resting = Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL))
+    resting = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
     if decision := _giving_back(resting, facts):
         is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
-        return obedience.without_work(decision, facts) if is_stalled else decision
+        return request_rules.without_work(decision, facts) if is_stalled else decision
     state = RuleState(state.mode, facts.now_s, stopped_s=state.stopped_s)
     if facts.must_end:
         return Transition(Mode.ENDED, state, "ends, because it was asked to")
     if facts.pending:
-        return obedience.without_work(resting, facts)
+        return request_rules.without_work(resting, facts)
     if state.stopped_s:
         return Transition(Mode.STOPPED, state, "does not stand by, because a person has stopped a member")
     return Transition(Mode.UNFIT, state, "checks its fitness, because the node is clear")
@@ -189,30 +196,34 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
 def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
     if not _can_hand_over(state, facts):
         return Transition(Mode.RELEASING, state, "gives the role back, because it cannot hand it over")
-    showing = Showing(f"has stopped {facts.definition.text}", Phase.STOPPING)
-    return obedience.without_work(Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL)), facts)
+    showing = SupervisorStatus(f"has stopped {facts.definition.text}", Phase.STOPPING)
+    return request_rules.without_work(
+        Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL)), facts
+    )
 
 
 def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     """Give all back, and leave the members alone until `polity service remove` ends this process."""
     text = f"has let go of {facts.definition.text}, which keeps running"
     why = "`polity service remove --keep-running` has not finished"
-    resting = Decision(state, Showing(text, Phase.UNFIT, why, INFO), NO_TIMERS, MemberWish(Duty.LET_GO))
+    resting = Decision(
+        state, SupervisorStatus(text, Phase.UNFIT, why, INFO), NO_TIMERS, ResourceRequest(ResourceGoal.LET_GO)
+    )
     giving_back = _giving_back(resting, facts)
     if giving_back is None and facts.must_end:
         return Transition(Mode.ENDED, state, "ends, because it was asked to")
     decision = giving_back or resting
     if facts.role.lease is not None:
-        return decision._replace(showing=Showing(text, Phase.STOPPING))
+        return decision._replace(showing=SupervisorStatus(text, Phase.STOPPING))
     if facts.pending is None:
         return decision
-    return decision._replace(answer="" if isinstance(facts.pending.order, LetGo) else why)
+    return decision._replace(answer="" if isinstance(facts.pending.order, Unmanage) else why)
 
 
 def ended(state: RuleState, facts: Facts) -> Decision:
     """Leave the fence as it is. A person's stop ends with the supervisor, whose next start undoes it."""
     text = f"blocked: {facts.members.stop.left}" if state.stopping.ended.may_run_on else "has ended"
-    return Decision(state._replace(stopped_s=0.0), Showing(text), Timers())
+    return Decision(state._replace(stopped_s=0.0), SupervisorStatus(text), Timers())
 
 
 def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
@@ -222,21 +233,21 @@ def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
         return decision
     if lock.is_owed and not lock.failures:
         ends_work = decision.state.stopping.ends_work
-        return decision.with_errand(Errand.RELEASE_LOCK if ends_work else Errand.FREE_LOCKS)
+        return decision.with_errand(BackgroundTask.RELEASE_LOCK if ends_work else BackgroundTask.FREE_LOCKS)
     if facts.role.lease is not None:
-        return decision.with_errand(Errand.RELEASE_ROLE)
+        return decision.with_errand(BackgroundTask.RELEASE_ROLE)
     if lock.is_owed and not (facts.must_end and lock.failures >= _LAST_ATTEMPTS):
-        return decision.with_errand(Errand.FREE_LOCKS)
+        return decision.with_errand(BackgroundTask.FREE_LOCKS)
     return None
 
 
 def _can_hand_over(state: RuleState, facts: Facts) -> bool:
     role = facts.role.lease
-    if role is None or role.lost or Errand.RELEASE_ROLE in facts.busy:
+    if role is None or role.lost or BackgroundTask.RELEASE_ROLE in facts.busy:
         return False
     if facts.pending is None or facts.pending.error:
         return False
-    return not (facts.must_end or state.stopped_s or obedience.loses_seat(facts))
+    return not (facts.must_end or state.stopped_s or request_rules.loses_seat(facts))
 
 
 def _phase(state: RuleState, facts: Facts) -> Phase:

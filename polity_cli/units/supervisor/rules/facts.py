@@ -8,7 +8,7 @@ from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.duty import MemberFacts
 from polity_cli.units.supervisor.orders import AnyOrder
-from polity_cli.units.supervisor.rules.decision import Errand, Timers
+from polity_cli.units.supervisor.rules.decision import BackgroundTask, Timers
 
 
 class LeaseFacts(NamedTuple):
@@ -47,7 +47,7 @@ class OwnRoleFacts(NamedTuple):
     unhealthy: str = ""
     """Why the health checks have failed for good."""
     stop_covered_s: float = 0.0
-    """The result of `Errand.EXTEND_STOP`."""
+    """The result of `BackgroundTask.EXTEND_STOP`."""
     is_dropped: bool = False
 
 
@@ -79,7 +79,7 @@ class TimerFacts(NamedTuple):
     is_armed: bool
 
 
-class Trouble(NamedTuple):
+class EligibilityProblem(NamedTuple):
     """Why this node cannot do the work."""
 
     why: str
@@ -125,10 +125,10 @@ class Facts(NamedTuple):
     timers: TimerFacts
     has_storage: bool
     """Whether the storage refuses all other nodes, if the fence asks for that."""
-    busy: Collection[Errand]
+    busy: Collection[BackgroundTask]
     passed_s: float
     """See `Readiness`."""
-    trouble: Trouble | None
+    trouble: EligibilityProblem | None
     adoption: AdoptionFacts | None
     pending: OrderFacts | None
     checks: CheckFacts

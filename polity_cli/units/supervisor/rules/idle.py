@@ -2,17 +2,17 @@
 
 from logging import INFO, WARNING
 
-from polity_cli.units.members.duty import Duty, MemberWish
+from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import ending, obedience, working
+from polity_cli.units.supervisor.rules import ending, request_rules, working
 from polity_cli.units.supervisor.rules.decision import (
     NO_TIMERS,
     RETRY_S,
+    BackgroundTask,
     Decision,
-    Errand,
-    Remark,
+    LogLine,
     RuleState,
-    Showing,
+    SupervisorStatus,
     Timers,
     Transition,
 )
@@ -37,10 +37,10 @@ def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
     text = f"{facts.definition.text} was stopped, so this node does not stand by {until}"
     warn_at_s = state.since_s + RETRY_S  # a shutdown needs no warning
     if facts.now_s < warn_at_s:
-        decision = _patrolling(state, facts, Showing(text, Phase.STOPPED)).waking_by(warn_at_s)
+        decision = _patrolling(state, facts, SupervisorStatus(text, Phase.STOPPED)).waking_by(warn_at_s)
     else:
-        decision = _patrolling(state, facts, Showing(text, Phase.STOPPED, level=WARNING))
-    return obedience.without_work(decision, facts)
+        decision = _patrolling(state, facts, SupervisorStatus(text, Phase.STOPPED, level=WARNING))
+    return request_rules.without_work(decision, facts)
 
 
 def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -48,15 +48,15 @@ def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
         return transition
     if trouble := facts.trouble:
         text = f"does not stand by: {trouble.why}; {trouble.hint}"
-        showing = Showing(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
-        decision = _patrolling(state, facts, showing).with_errand(Errand.NOTE_UNFIT)
-    elif Errand.NOTE_UNFIT in facts.busy:
+        showing = SupervisorStatus(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
+        decision = _patrolling(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
+    elif BackgroundTask.NOTE_UNFIT in facts.busy:
         return Transition(Mode.RELEASING, state, "withdraws its note, because the node is fit again")
     elif facts.pending:
         return Transition(Mode.RELEASING, state, "does not stand by yet, because it has an order")
     else:
         return Transition(Mode.STANDING_BY, state, "stands by, because no member is here and the node is fit")
-    return obedience.without_work(decision, facts)
+    return request_rules.without_work(decision, facts)
 
 
 def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -65,7 +65,7 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
     if why := _why_withdraw(facts):
         return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
     text = facts.role.news or f"stands for {facts.job.role}"
-    return _patrolling(state, facts, Showing(text)).with_errand(Errand.STAND)
+    return _patrolling(state, facts, SupervisorStatus(text)).with_errand(BackgroundTask.STAND)
 
 
 def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -74,15 +74,15 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if facts.must_end or facts.adoption.obstacle:
         return Transition(Mode.WITHDRAWING, state, "gives the adoption up", _on_adoption(facts))
-    showing = Showing(f"adopts {facts.definition.text}")
-    decision = Decision(state, showing, Timers(), errands=(Errand.CHECK_ADOPTION,))
+    showing = SupervisorStatus(f"adopts {facts.definition.text}")
+    decision = Decision(state, showing, Timers(), errands=(BackgroundTask.CHECK_ADOPTION,))
     is_ready = facts.adoption.is_checked and not facts.trouble
-    return decision.with_errand(Errand.STAND) if is_ready else decision
+    return decision.with_errand(BackgroundTask.STAND) if is_ready else decision
 
 
 def withdrawing(state: RuleState, facts: Facts) -> Decision | Transition:
-    if Errand.STAND in facts.busy:
-        return Decision(state, Showing("stops standing by"), Timers())
+    if BackgroundTask.STAND in facts.busy:
+        return Decision(state, SupervisorStatus("stops standing by"), Timers())
     return ending.clear(state, facts, "it has no term")
 
 
@@ -97,31 +97,31 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
         return ending.clear(state, facts, "it cannot adopt")._replace(remarks=_on_adoption(facts))
     if why := facts.stray or (facts.trouble and facts.trouble.why):
         return ending.clear(state, facts, why)
-    if obedience.loses_seat(facts):
+    if request_rules.loses_seat(facts):
         return ending.clear(state, facts, "--max is lower", ending.FOR_NEW_LINE)
     if facts.lock.lease is not None:
         return working.begin(state, facts)
-    showing = Showing(f"holds {role.text}, and waits for the work lock", Phase.STARTING)
+    showing = SupervisorStatus(f"holds {role.text}, and waits for the work lock", Phase.STARTING)
     if facts.lock.news:
-        showing = Showing(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
+        showing = SupervisorStatus(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
     if facts.adoption:
-        errands = (Errand.TAKE_LOCK, Errand.CHECK_ADOPTION)
+        errands = (BackgroundTask.TAKE_LOCK, BackgroundTask.CHECK_ADOPTION)
         return Decision(state, showing, Timers(), errands=errands, wake_s=role.deadline_s)
-    decision = _patrolling(state, facts, showing).with_errand(Errand.TAKE_LOCK)
-    return obedience.without_work(decision.waking_by(role.deadline_s), facts)
+    decision = _patrolling(state, facts, showing).with_errand(BackgroundTask.TAKE_LOCK)
+    return request_rules.without_work(decision.waking_by(role.deadline_s), facts)
 
 
-def _patrolling(state: RuleState, facts: Facts, showing: Showing) -> Decision:
-    decision = Decision(state, showing, NO_TIMERS, MemberWish(Duty.PATROL))
+def _patrolling(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
+    decision = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
     if facts.lock.lacks_polity:
-        return decision.with_errand(Errand.AWAIT_POLITY)
-    return decision.with_errand(Errand.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
+        return decision.with_errand(BackgroundTask.AWAIT_POLITY)
+    return decision.with_errand(BackgroundTask.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
 
 
 def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
     if why := _why_clear(facts):
         return ending.clear(state, facts, why)
-    if facts.must_end and Errand.NOTE_UNFIT in facts.busy:
+    if facts.must_end and BackgroundTask.NOTE_UNFIT in facts.busy:
         return Transition(Mode.RELEASING, state, "withdraws its note, because it must end")
     if facts.must_end:
         return Transition(Mode.ENDED, state, "ends, because it was asked to")
@@ -142,7 +142,7 @@ def _why_withdraw(facts: Facts) -> str:
     return _why_clear(facts)
 
 
-def _on_adoption(facts: Facts) -> tuple[Remark, ...]:
+def _on_adoption(facts: Facts) -> tuple[LogLine, ...]:
     if facts.adoption is None or not facts.adoption.obstacle:
         return ()
-    return (Remark(WARNING, f"cannot adopt {facts.definition.text}: {facts.adoption.obstacle}"),)
+    return (LogLine(WARNING, f"cannot adopt {facts.definition.text}: {facts.adoption.obstacle}"),)

@@ -9,21 +9,21 @@ from math import inf
 
 from polity_cli.run import disk_pins, reasons
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import Duty, MemberWish
+from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.judge import UnitEnding
 from polity_cli.units.members.starts import Stage, StartProgress, StartStep
-from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
+from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import changes, deadlines, ending, obedience
+from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules
 from polity_cli.units.supervisor.rules.decision import (
-    Checking,
+    BackgroundTask,
     Decision,
-    Errand,
+    HealthCheckPlan,
+    LogLine,
     Readiness,
-    Remark,
     RuleState,
-    Showing,
     Stopping,
+    SupervisorStatus,
     Timers,
     Transition,
 )
@@ -48,7 +48,7 @@ def begin(state: RuleState, facts: Facts) -> Transition:
         Mode.PINNED if lock.tenure.is_pinned else Mode.RUNNING,
         RuleState(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
         f"may start, because it has the work lock (term {lock.tenure.term})",
-        (Remark(INFO, f"{role.tenure.holder} holds {role.text}, and {deed}"),),
+        (LogLine(INFO, f"{role.tenure.holder} holds {role.text}, and {deed}"),),
     )
 
 
@@ -69,7 +69,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         return ending.fail(state, facts, facts.trouble.why)
     if lock.tenure.is_pinned:
         why = "drops its deadline, because a quorum has shown the pin"
-        remarks = (Remark(INFO, f"{role.name} is pinned"),)
+        remarks = (LogLine(INFO, f"{role.name} is pinned"),)
         return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, remarks)
     if step.end is not None and step.end.ending is UnitEnding.STOPPED:
         return ending.stop_work(state, facts, ending.ASKED, "a person has stopped a member")
@@ -88,8 +88,8 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     if not lacks_lease:
         return _obeying(decision, facts)
     # An order waits, because the lock's next term would end a longer lease.
-    is_safe = facts.timers.in_force == timers or Errand.RESTORE_LEASE in facts.busy
-    return decision.with_errand(Errand.RESTORE_LEASE) if is_safe else decision
+    is_safe = facts.timers.in_force == timers or BackgroundTask.RESTORE_LEASE in facts.busy
+    return decision.with_errand(BackgroundTask.RESTORE_LEASE) if is_safe else decision
 
 
 def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -100,7 +100,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         state = state._replace(suspends_pause=disk_pins.suspends_pause(lock.tenure))
     elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
         # This stop needs no deadline, because the lock still cannot lapse.
-        remark = Remark(INFO, f"{role.name} is pinned no longer, and returns to its pause")
+        remark = LogLine(INFO, f"{role.name} is pinned no longer, and returns to its pause")
         return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", remark)
     timers = deadlines.under_pin(lock, facts.now_s)
     if _may_unpin(role, lock):
@@ -108,7 +108,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         if facts.timers.is_armed:
             due = state._replace(progress=StartProgress.all_due(facts.definition.units, facts.members.now_s))
             why = "has a deadline again, because a quorum has shown the end of the pin"
-            return Transition(Mode.RUNNING, due, why, (Remark(INFO, f"{role.name} is pinned no longer"),))
+            return Transition(Mode.RUNNING, due, why, (LogLine(INFO, f"{role.name} is pinned no longer"),))
     step = StartStep(state.progress)
     if facts.members.snapshot is not None and facts.members.is_current:
         step = starts.next_pinned_step(state.progress, facts.members.snapshot, facts.members.now_s)
@@ -117,9 +117,9 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         step = step._replace(wish=step.wish._replace(looks_again=True))
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned)
     if lock.tenure.is_pinned:
-        decision = decision.with_errand(Errand.READ_PIN)
+        decision = decision.with_errand(BackgroundTask.READ_PIN)
     if role.other_tenure and not role.other_tenure.is_paused:
-        decision = decision.with_errand(Errand.REGAIN_ROLE)
+        decision = decision.with_errand(BackgroundTask.REGAIN_ROLE)
     return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
 
 
@@ -132,7 +132,7 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
     role, lock = facts.leases
     if why := role.lost or (lock.lost and reasons.LOCK_LOST + lock.lost):
         text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
-        return ending.stop_work(state, facts, ending.lost(why), why, Remark(WARNING, text))
+        return ending.stop_work(state, facts, ending.lost(why), why, LogLine(WARNING, text))
     if facts.must_end:
         return ending.stop_work(state, facts, ending.ASKED, "the supervisor must end")
     return None
@@ -145,7 +145,7 @@ def _working(
     _, lock = facts.leases
     members = facts.members
     are_timers_set = facts.timers.in_force == timers
-    has_permit = members.duty is Duty.RUN or (are_timers_set and facts.has_storage)
+    has_permit = members.duty is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
     showing = _showing(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s
@@ -159,9 +159,9 @@ def _working(
         state,
         showing,
         timers,
-        members=step.wish._replace(since_s=since_s) if has_permit else MemberWish(),
+        members=step.wish._replace(since_s=since_s) if has_permit else ResourceRequest(),
         checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
-        remarks=(Remark(WARNING, step.warning),) if step.warning else (),
+        remarks=(LogLine(WARNING, step.warning),) if step.warning else (),
     )
     if has_restarted or (state.lock_term != lock.tenure.term and facts.timers.wanted != timers):
         return decision.waking_by(facts.now_s)
@@ -184,16 +184,16 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
     return Readiness(changed_s, passed_s, started_s, up_since_s)
 
 
-def _checking(readiness: Readiness, facts: Facts) -> Checking:
+def _checking(readiness: Readiness, facts: Facts) -> HealthCheckPlan:
     may_count = facts.members.is_current or facts.members.is_silent
     has_passed = readiness.passed_s >= readiness.changed_s
     snapshot = facts.members.snapshot
     is_all_started = snapshot is not None and not snapshot.why_not_up and facts.members.are_addresses_set
     probes = is_all_started and (not has_passed or facts.change is not None)
-    return Checking(readiness.changed_s, has_passed, may_count, probes)
+    return HealthCheckPlan(readiness.changed_s, has_passed, may_count, probes)
 
 
-def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Showing:
+def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorStatus:
     role, _ = facts.leases
     snapshot = facts.members.snapshot
     text = f"runs {facts.definition.text} for {role.text}"
@@ -201,14 +201,14 @@ def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Showing:
         text += ", pinned"
     unseen = next(iter(facts.definition.disk_layers), "")
     if not facts.has_storage:
-        return Showing(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
+        return SupervisorStatus(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
     if facts.members.is_silent:
-        return Showing(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
+        return SupervisorStatus(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
     if snapshot is None:
-        return Showing(text)
+        return SupervisorStatus(text)
     why = snapshot.why_not_up or _why_not_ready(state, readiness, facts)
     is_at_rest = all(mark.stage is Stage.DUE for mark in state.progress.marks.values())
-    return Showing(
+    return SupervisorStatus(
         text,
         Phase.STARTING if why else Phase.UP,
         why,
@@ -242,19 +242,19 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
     if not isinstance(order, Replace):
         cause = "the tie is being removed"
     else:
-        cause = "--max is lower" if obedience.loses_seat(facts) else order.restart_cause
+        cause = "--max is lower" if request_rules.loses_seat(facts) else order.restart_cause
     if not cause:
-        return obedience.replacing(decision, facts, *facts.leases)
+        return request_rules.replacing(decision, facts, *facts.leases)
     if state.mode is Mode.PINNED:
         error = f"{facts.job.role} is pinned to this node, so polity neither moves nor stops it"
     if error:
         return decision._replace(answer=error)
     if isinstance(order, StepDown):
         return ending.stop_work(state._replace(stopped_s=facts.members.now_s), facts, ending.ASKED, cause)
-    if isinstance(order, LetGo):
+    if isinstance(order, Unmanage):
         stopping = Stopping(
             ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True
         )
         return Transition(Mode.LET_GO, state._replace(stopping=stopping), f"lets go, because {cause}")
-    remark = Remark(INFO, f"stopping {facts.definition.text}, because {cause}")
+    remark = LogLine(INFO, f"stopping {facts.definition.text}, because {cause}")
     return ending.stop_work(state, facts, ending.FOR_NEW_LINE, cause, remark)

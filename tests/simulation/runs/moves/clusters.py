@@ -198,7 +198,7 @@ class MoveSimulation(Simulation):
         return self._judge_of_takeovers.newest(name)
 
 
-class ManagedService(MoveSimulation, Ties):
+class SupervisedService(MoveSimulation, Ties):
     """A mount and a service under the shipped supervisors."""
 
     def __init__(self, scenario, outage, schedule, folder):
@@ -295,5 +295,5 @@ class RunService(MoveSimulation):
 def play(scenario, outage=None):
     """Returns the finished simulation. Raises Violation, with the log as a note."""
     schedule = Schedule(0, str(len(NODES)), (), (), ends_vacant=False, has_direct_way=True)
-    cluster = ManagedService if scenario.is_managed else RunService
+    cluster = SupervisedService if scenario.is_managed else RunService
     return simulate(0, schedule, partial(cluster, scenario, outage))

@@ -8,8 +8,8 @@ from math import inf
 from polity_cli.errors import Unfit
 from polity_cli.units import job_lock
 from polity_cli.units.pending_change import PendingChange
-from polity_cli.units.supervisor.orders import LetGo, Replace, StepDown
-from polity_cli.units.tie import Line
+from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
+from polity_cli.units.tie import SupervisorCommand
 from tests.simulation.runs.tied.program import START_S
 from tests.simulation.runs.tied.units import APPENDED
 
@@ -78,7 +78,7 @@ def do(machine, deed, target=""):
             machine.write_units()
             reload(machine, machine.job.bounds.lease_s)
         case Deed.LET_GO if machine.program.takes_orders:
-            machine.program.submit(LetGo(), partial(_tie_anew, machine))
+            machine.program.submit(Unmanage(), partial(_tie_anew, machine))
         case Deed.CRASH:
             unit.exit()
         case Deed.STALL:
@@ -105,7 +105,7 @@ def back_up(machine, backup, target):
 def add_broken_unit(machine, rollback_s):
     if not machine.program.takes_orders:
         return
-    previous = Line.for_add(["polity"], machine.job, machine.definition, {})
+    previous = SupervisorCommand.for_add(["polity"], machine.job, machine.definition, {})
     line = previous._replace(units=[*previous.units, APPENDED])
     machine.change = PendingChange(line.command, previous.command, previous.units, restarts=False)
     machine.rollback_s = float(rollback_s)

@@ -11,7 +11,7 @@ from signal import SIGKILL
 from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
-from polity_cli.units.tie import Line, Tie
+from polity_cli.units.tie import ManagedService, SupervisorCommand
 from tests.simulation.runs.process import current
 from tests.simulation.runs.tied.judge import MemberJudge
 from tests.simulation.runs.tied.outside import Docker, Logind
@@ -29,7 +29,7 @@ _POLL_S = 0.05
 """How soon a caller of `systemctl` sees that its jobs have ended."""
 
 
-class _Tie(Tie):
+class _Tie(ManagedService):
     runtime_folder = ""
     """A real folder, and another one for each node."""
 
@@ -148,7 +148,7 @@ class Machine:
 
     def write_units(self):
         definition = self.definition._replace(units=self.stored_units)
-        command = Line.for_add(["polity"], self.job, definition, {}).command
+        command = SupervisorCommand.for_add(["polity"], self.job, definition, {}).command
         texts = {self.tie.supervisor: [unit_texts.supervisor(self.tie, command, [])]}
         for name in definition.units:
             state = defaultdict(str, self.systemd.units[name].properties())

@@ -19,7 +19,7 @@ from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.wire.fence import Fence
 from tests.simulation.runs.process import Process, current
-from tests.simulation.runs.tied.stand_ins import Control, TieInspector
+from tests.simulation.runs.tied.stand_ins import Control, ServiceInspector
 from tests.simulation.runs.tied.threads import Waker
 
 START_S = 3.5
@@ -143,7 +143,7 @@ class Program:
                 client=client,
                 load_settings=lambda: settings,
                 group=Group(machine.tie, machine.definition, self.waker.wake),
-                upkeep=TieInspector(),
+                upkeep=ServiceInspector(),
                 fences=fences_of(machine.tie) | {Fence.WATCHDOG: WatchdogFence(machine.watchdog)},
                 control=self._control,
                 waker=self.waker,

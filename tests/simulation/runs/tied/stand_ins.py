@@ -9,7 +9,7 @@ def _do_nothing(*_, **__):
     pass
 
 
-class TieInspector:
+class ServiceInspector:
     begin = check_fit = _do_nothing
 
 

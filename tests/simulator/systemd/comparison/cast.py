@@ -7,7 +7,7 @@ from pathlib import Path
 
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
-from polity_cli.units.tie import Tie
+from polity_cli.units.tie import ManagedService
 
 _PROGRAM = Path(__file__).with_name("program.py")
 
@@ -18,7 +18,7 @@ class Cast:
     def __init__(self, prefix: str, extras: Mapping[str, str]) -> None:
         self.folder = f"/run/{prefix}"
         self.point = f"{self.folder}/disk"
-        self.tie = Tie.of(f"{prefix}-web")
+        self.tie = ManagedService.of(f"{prefix}-web")
         self.names = {
             "supervisor": self.tie.supervisor,
             "disk": f"run-{prefix}-disk.mount",

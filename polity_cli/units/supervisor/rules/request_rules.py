@@ -3,7 +3,7 @@
 from polity_cli.run.job import Bounds
 from polity_cli.units.supervisor.orders import Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, Errand
+from polity_cli.units.supervisor.rules.decision import RETRY_S, BackgroundTask, Decision
 from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 
 PATIENCE_S = 15.0
@@ -45,7 +45,7 @@ def replacing(decision: Decision, facts: Facts, *leases: LeaseFacts) -> Decision
     if error:
         return decision._replace(answer=error)
     if not all(has_time_for(order, lease, facts.now_s) for lease in leases):
-        return decision.with_errand(Errand.PROLONG)
+        return decision.with_errand(BackgroundTask.PROLONG)
     if facts.timers.wanted != decision.timers:
         return decision.waking_by(facts.now_s)
     if facts.timers.in_force != decision.timers:
