@@ -15,56 +15,51 @@ validation:
   unrecognized_links: warn
   anchors: warn
 nav:
-  - Start:
+  - Getting started:
       - Overview: index.md
-      - elections.md
-      - tutorial.md
-      - concepts.md
-      - guarantees.md
-      - comparison.md
+      - getting-started/tutorial.md
+      - getting-started/concepts.md
+      - getting-started/guarantees.md
+      - getting-started/comparison.md
   - Guides:
-      - services.md
-      - disk-fence.md
-      - jobs.md
-      - locks.md
-      - running.md
-      - failover.md
-      - library.md
-      - watching.md
-      - fencing.md
+      - guides/elections.md
+      - guides/locks.md
+      - guides/jobs.md
+      - guides/services.md
+      - guides/disk-fence.md
+      - guides/fencing.md
+      - guides/watching.md
+      - guides/library.md
   - Recipes:
-      - recipes/nightly-job.md
-      - recipes/floating-address.md
-      - recipes/postgresql.md
-      - recipes/mirror.md
-      - recipes/container.md
-      - recipes/nfs.md
-      - recipes/servers.md
-      - samples.md
-  - Running a cluster:
-      - operations.md
-      - status.md
-      - notifications.md
-      - http.md
-      - maintenance.md
-      - upgrading.md
-      - snapshots.md
-      - nodes.md
-      - electorate.md
-      - security.md
-      - troubleshooting.md
-      - errors.md
+      - guides/recipes/nightly-job.md
+      - guides/recipes/virtual-ip.md
+      - guides/recipes/postgresql.md
+      - guides/recipes/mirror.md
+      - guides/recipes/container.md
+      - guides/recipes/nfs.md
+      - guides/recipes/servers.md
+  - Operations:
+      - operations/install.md
+      - operations/status.md
+      - operations/notifications.md
+      - operations/http.md
+      - operations/maintenance.md
+      - operations/upgrading.md
+      - operations/nodes.md
+      - operations/security.md
+      - operations/troubleshooting.md
   - Reference:
-      - cli.md
-      - configuration.md
-      - json.md
-      - serf-rpc.md
-      - compatibility.md
+      - reference/cli.md
+      - reference/configuration.md
+      - reference/json.md
+      - reference/samples.md
+      - reference/serf-rpc.md
+      - reference/compatibility.md
       - changelog.md
       - licence.md
-  - Inside polity:
-      - protocol.md
-      - performance.md
+  - Internals:
+      - internals/protocol.md
+      - internals/performance.md
+      - internals/developing.md
       - contributing.md
-      - developing.md
       - tests.md

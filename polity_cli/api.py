@@ -1,6 +1,6 @@
 """The library: a `Polity` holds roles, and runs elections, recalls and queries.
 
-`docs/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
+`docs/guides/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
 """
 
 import os

@@ -14,27 +14,27 @@ groups:
         for: 5m
         annotations:
           summary: "The agent at {{ $labels.instance }} does not answer; see `systemctl status polity` there"
-          runbook: "docs/troubleshooting.md#a-node-does-not-answer"
+          runbook: "docs/operations/troubleshooting.md#a-node-does-not-answer"
       - alert: PolityNoMetrics
         # Without metrics, the alerts below cannot fire.
         expr: absent(polity_has_quorum)
         for: 2m
         annotations:
           summary: "No node reports polity's metrics: all agents are down, or Prometheus does not scrape them"
-          runbook: "docs/http.md#metrics"
+          runbook: "docs/operations/http.md#metrics"
       - alert: PolityNoQuorum
         expr: polity_has_quorum == 0
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum: its roles cannot change hands"
-          runbook: "docs/troubleshooting.md#no_quorum"
+          runbook: "docs/operations/troubleshooting.md#no_quorum"
       - alert: PolityVoterSilent
         # A node that is cut off still reaches its own voter.
         expr: max by (voter) (polity_voter_up and on (instance) polity_has_quorum == 1) == 0
         for: 5m
         annotations:
           summary: "The voter of {{ $labels.voter }} does not answer; run `polity doctor` there"
-          runbook: "docs/troubleshooting.md#a-node-does-not-answer"
+          runbook: "docs/operations/troubleshooting.md#a-node-does-not-answer"
       - alert: PolityWorkNotDone
         # The delay leaves time for a take-over, and for one retry of a job. The alert has no label `kind`, because
         # an outage that changes its kind would restart the delay.
@@ -42,21 +42,21 @@ groups:
         for: 2m
         annotations:
           summary: "The work of {{ or $labels.role \"the cluster\" }} is not being done; see `polity status`"
-          runbook: "docs/troubleshooting.md#{{ with printf `polity_problem{level='error',role=%q}` $labels.role | query }}{{ first . | label `kind` }}{{ end }}"
+          runbook: "docs/operations/troubleshooting.md#{{ with printf `polity_problem{level='error',role=%q}` $labels.role | query }}{{ first . | label `kind` }}{{ end }}"
       - alert: PolityWorkAtRisk
         expr: max by (kind, role) (polity_problem{level="warning"})
         for: 10m
         annotations:
           summary: "{{ or $labels.role \"The cluster\" }} has the warning {{ $labels.kind }}; see `polity status`"
-          runbook: "docs/troubleshooting.md#{{ $labels.kind }}"
+          runbook: "docs/operations/troubleshooting.md#{{ $labels.kind }}"
       - alert: PolityDeliveriesWait
         expr: polity_watch_pending > 0
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} cannot deliver changes to its {{ $labels.sink }}"
-          runbook: "docs/watching.md#in-polity-agent"
+          runbook: "docs/guides/watching.md#in-polity-agent"
       - alert: PolityLedgerDamaged
         expr: polity_ledger_healthy == 0
         annotations:
           summary: "The ledger of {{ $labels.instance }} is damaged; run `polity doctor` there"
-          runbook: "docs/nodes.md#ledgers"
+          runbook: "docs/operations/nodes.md#ledgers"

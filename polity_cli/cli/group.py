@@ -100,7 +100,7 @@ class LazyGroup(GuessingGroup):
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         formatter.write_paragraph()
         formatter.write_text("`polity COMMAND --help` explains a command. The manual starts at")
-        formatter.write(f"{manual_page('elections.md')}\n")
+        formatter.write(f"{manual_page('guides/elections.md')}\n")
 
 
 def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:

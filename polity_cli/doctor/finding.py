@@ -13,7 +13,7 @@ FAIL = "FAIL"
 class Finding(NamedTuple):
     """What a check found: `level` is ok, warn or FAIL; `advice` says what to do about a problem.
 
-    The names of checks are part of the JSON that docs/json.md promises.
+    The names of checks are part of the JSON that docs/reference/json.md promises.
     """
 
     check: str

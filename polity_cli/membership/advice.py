@@ -7,7 +7,7 @@ from polity_cli.serf.member_status import MemberStatus
 
 
 def summary(found: VoterList) -> dict[str, object]:
-    """The voters and how many may fail, with the keys of docs/json.md."""
+    """The voters and how many may fail, with the keys of docs/reference/json.md."""
     return {
         "polity": found.electorate.polity.hex(),
         "epoch": found.electorate.epoch,

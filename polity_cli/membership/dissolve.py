@@ -87,7 +87,8 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
     if reports_on(path, inventory.polity):
         raise Unfit(
             f"{node} was rescued into this polity, so this is the polity to keep",
-            hint=f"dissolve the other polity, on its nodes; see {manual_page('nodes.md')}. To dissolve this "
+            hint=f"dissolve the other polity, on its nodes; see {manual_page('operations/nodes.md')}. To "
+            "dissolve this "
             "one nevertheless, first move the record of the rescue away",
         )
     leased_s = ledger.leased_s()
@@ -96,7 +97,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
             f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
             hint="the other polity would not know of that command. Stop it if it runs, and try again in "
             f"{leased_s} s. A pinned service counts too: see the rescue's steps in "
-            + manual_page("electorate.md"),
+            + manual_page("operations/nodes.md"),
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
     kept = ArchivedFiles(base, f"{base}.roles.json")

@@ -8,7 +8,7 @@ from html import escape
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.config.notify import DEFAULT_RUNBOOK, NotifySettings
+from polity_cli.config.notify import INSTALLED_RUNBOOKS, NotifySettings
 from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind
 from polity_cli.status.work import Level
 from polity_cli.system.manual import manual_page
@@ -146,7 +146,11 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     label, incident = entry
     head = f"[{settings.name}] {label}"
     began = _time(incident.began_at)
-    page = manual_page("troubleshooting.md") if settings.runbook == DEFAULT_RUNBOOK else settings.runbook
+    page = (
+        manual_page("operations/troubleshooting.md")
+        if settings.runbook in INSTALLED_RUNBOOKS
+        else settings.runbook
+    )
     runbook = f"Runbook: {page}#{incident.kind}"
     if incident.kind == IncidentKind.OUTAGE:  # no voter has seen it begin
         return [f"{head} {incident.text}", incident.hint, f"Until {began}. {runbook}"]

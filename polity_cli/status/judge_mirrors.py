@@ -122,7 +122,7 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         text += f". The only current copy is on {mirror.only_copy_on}"
     if mirror.since:
         text += f", since {mirror.since}"
-    hint = hint.format(recipe=manual_page("recipes/mirror.md"))
+    hint = hint.format(recipe=manual_page("guides/recipes/mirror.md"))
     return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, hint)
 
 

@@ -49,7 +49,7 @@ _ONCE_ROLES_S = 30.0
 
 
 class StatusView(NamedTuple):
-    """The response of `GET /status` (docs/json.md), as an object and as JSON.
+    """The response of `GET /status` (docs/reference/json.md), as an object and as JSON.
 
     `work` is None unless a quorum has just confirmed the roles.
     """

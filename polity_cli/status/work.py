@@ -1,4 +1,4 @@
-"""What is known about the work of the roles, and what `judge.py` makes of it. docs/json.md has the keys."""
+"""What is known about the work of the roles, and what `judge.py` makes of it. json.md has the keys."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum

@@ -6,7 +6,7 @@ _PACKAGE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 def manual_page(name: str) -> str:
-    """Return the path of a page, such as "elections.md".
+    """Return the path of a page, such as "guides/elections.md".
 
     A checkout has the manual beside the package. The wheel and the Debian package install it in
     share/polity/docs, below the same prefix as the package.

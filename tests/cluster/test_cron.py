@@ -111,7 +111,7 @@ def test_of_two_lines_with_one_role_and_minute_the_dropped_one_says_so(cluster, 
 @pytest.mark.slow
 def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, tmp_path):
     nodes = founded(cluster(3, voters="agent")).nodes[:2]
-    manual = (Path(__file__).parents[2] / "docs/jobs.md").read_text().splitlines()
+    manual = (Path(__file__).parents[2] / "docs/guides/jobs.md").read_text().splitlines()
     lines = [shlex.split(text.partition("polity run")[2]) for text in manual if " run repo " in text]
     done, busy = tmp_path / "done", tmp_path / "busy"
     os.mkfifo(busy)

@@ -1,4 +1,4 @@
-"""docs/configuration.md has the keys that the program accepts."""
+"""docs/reference/configuration.md has the keys that the program accepts."""
 
 import re
 
@@ -11,8 +11,8 @@ from tests.docs.config_reference import TABLES, document
 
 
 def test_the_page_is_up_to_date():
-    message = "run `python -m tests.docs.config_reference > docs/configuration.md`"
-    assert (ROOT / "docs/configuration.md").read_text() == document(), message
+    message = "run `python -m tests.docs.config_reference > docs/reference/configuration.md`"
+    assert (ROOT / "docs/reference/configuration.md").read_text() == document(), message
 
 
 @pytest.mark.parametrize("name", TABLES)

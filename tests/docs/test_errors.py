@@ -1,4 +1,4 @@
-"""docs/errors.md quotes messages as the program has them."""
+"""docs/operations/troubleshooting.md quotes messages as the program has them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def _texts() -> str:
 
 
 def test_messages_on_the_page_are_those_of_the_program() -> None:
-    page = (ROOT / "docs" / "errors.md").read_text(encoding="utf-8").partition("## No")[2]
+    page = (ROOT / "docs/operations/troubleshooting.md").read_text(encoding="utf-8").partition("## No, or")[2]
     quoted = [text for cell in _ROW.findall(page) for text in re.findall(r"`([^`]+)`", cell)]
     assert len(quoted) > 15
     texts = _texts()

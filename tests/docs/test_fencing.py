@@ -1,4 +1,4 @@
-"""The examples of docs/fencing.md work."""
+"""The examples of docs/guides/fencing.md work."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from tests.support.needs import demand
 from tests.support.pages import blocks
 
 EXAMPLE: dict[str, Any] = {}
-exec(blocks("fencing", "python")[0], EXAMPLE)
+exec(blocks("guides/fencing", "python")[0], EXAMPLE)
 
 
 def test_the_fence_in_a_database_lets_no_lower_term_write() -> None:
     demand(None if sqlite3.sqlite_version_info >= (3, 35) else "this SQLite has no RETURNING")
-    setup, work = blocks("fencing", "sql")
+    setup, work = blocks("guides/fencing", "sql")
     statement = work.partition(" AS (")[2].partition(")\n")[0]
     with contextlib.closing(sqlite3.connect(":memory:")) as db:
         db.executescript(setup)
@@ -139,17 +139,17 @@ def test_versions_made_from_the_content_alone_are_no_fence() -> None:
 
 
 def test_the_ssh_script_can_only_run_the_guarded_command(tmp_path: Path) -> None:
-    """This uses the script and the authorized_keys line of docs/fencing.md, with a fake ssh between them."""
+    """This uses the script and the authorized_keys line of fencing.md, with a fake ssh between them."""
     data, backup, tools = (tmp_path / name for name in ("data", "backup", "tools"))
     for folder in (data, backup, tools):
         folder.mkdir()
     (data / "file").write_text("precious")
-    (line,) = [block for block in blocks("fencing", "text") if "command=" in block]
+    (line,) = [block for block in blocks("guides/fencing", "text") if "command=" in block]
     forced = line.removeprefix('command="').rpartition('",restrict')[0].replace('\\"', '"')
     for old, new in (("/srv/backup/term", tmp_path / "term"), ("/srv/backup/data", backup)):
         assert old in forced
         forced = forced.replace(old, str(new))
-    (script,) = [block for block in blocks("fencing", "sh") if "| ssh " in block]
+    (script,) = [block for block in blocks("guides/fencing", "sh") if "| ssh " in block]
     guarded = " ".join([sys.executable, "-m", "polity_cli"])
     programs = {
         "run-backup": script.replace("/srv/data", str(data)),

@@ -1,4 +1,4 @@
-"""Runs the SQL of docs/fencing.md in a real PostgreSQL, with two holders at once."""
+"""Runs the SQL of docs/guides/fencing.md in a real PostgreSQL, with two holders at once."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.pages import blocks
 
 pytestmark = pytest.mark.slow
 
-SETUP, WORK = blocks("fencing", "sql")
+SETUP, WORK = blocks("guides/fencing", "sql")
 STATEMENT = WORK.partition("BEGIN;")[2].partition(";")[0] + ";"
 SHOW_TERM = STATEMENT.partition(" AS (")[2].partition(")\n")[0] + ";"
 USER = "postgres"

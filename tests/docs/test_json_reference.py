@@ -1,4 +1,4 @@
-"""docs/json.md, and the table of JSON keys that answers are checked against."""
+"""docs/reference/json.md, and the table of JSON keys that answers are checked against."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_json_reference_is_up_to_date() -> None:
-    written = (ROOT / "docs" / "json.md").read_text(encoding="utf-8")
-    assert written == json_reference.document(), "run `python -m tests.docs.json_reference > docs/json.md`"
+    written = (ROOT / "docs/reference/json.md").read_text(encoding="utf-8")
+    assert written == json_reference.document(), (
+        "run `python -m tests.docs.json_reference > docs/reference/json.md`"
+    )
 
 
 def test_every_command_with_json_is_in_the_table() -> None:

@@ -1,4 +1,4 @@
-"""docs/library.md: its examples run, in order, and print what the page says they print."""
+"""docs/guides/library.md: its examples run, in order, and print what the page says they print."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 
-_PAGE = Path(__file__).parents[2] / "docs" / "library.md"
+_PAGE = Path(__file__).parents[2] / "docs/guides/library.md"
 _EXAMPLE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _PRINTED = re.compile(r"  # -> (.*)$", re.MULTILINE)
 
@@ -34,7 +34,7 @@ def python(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     folder = tmp_path_factory.mktemp("python") / "env"
     channel = ("--override-channels", "--channel", "conda-forge")
     subprocess.run(["micromamba", "create", "-yq", "--prefix", folder, *channel, "python", "pip"], check=True)
-    subprocess.run([folder / "bin/python", "-m", "pip", "--quiet", "install", _PAGE.parents[1]], check=True)
+    subprocess.run([folder / "bin/python", "-m", "pip", "--quiet", "install", _PAGE.parents[2]], check=True)
     return folder / "bin/python"
 
 

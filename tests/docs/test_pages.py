@@ -28,8 +28,8 @@ def _text(page: Path) -> str:
 
 
 def test_the_reference_of_the_commands_is_up_to_date() -> None:
-    message = "run `.venv/bin/python -m tests.docs.cli_reference > docs/cli.md`"
-    assert _text(ROOT / "docs" / "cli.md") == cli_reference.document(), message
+    message = "run `.venv/bin/python -m tests.docs.cli_reference > docs/reference/cli.md`"
+    assert _text(ROOT / "docs/reference/cli.md") == cli_reference.document(), message
 
 
 def test_every_command_has_an_example_that_is_a_command() -> None:
@@ -41,7 +41,7 @@ def test_every_command_has_an_example_that_is_a_command() -> None:
 
 def test_the_page_for_developers_names_each_package() -> None:
     packages = {path.parent.name for path in (ROOT / "polity_cli").glob("*/__init__.py")}
-    named = set(re.findall(r"`(\w+)/`", _text(ROOT / "docs" / "developing.md")))
+    named = set(re.findall(r"`(\w+)/`", _text(ROOT / "docs/internals/developing.md")))
     assert packages - named == set()
 
 

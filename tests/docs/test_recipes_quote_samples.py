@@ -11,7 +11,7 @@ def _settings(file: str) -> list[str]:
 
 def test_the_comparison_shows_the_configuration_of_keepalived() -> None:
     theirs = _settings(CONFIG.replace("10.77.", "10.0."))
-    assert "\n".join(["```text", *theirs, "```"]) in text("../comparison")
+    assert "\n".join(["```text", *theirs, "```"]) in text("../../getting-started/comparison")
 
 
 def test_the_guide_to_jobs_shows_the_line_of_its_sample() -> None:

@@ -29,7 +29,7 @@ _FILES = sorted(
 
 def test_the_manual_links_each_sample_and_installs_what_exists() -> None:
     text = "\n".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
-    assert sorted(set(re.findall(r"\]\((?:\.\./)?samples/([^)]+)\)", text))) == _FILES
+    assert sorted(set(re.findall(r"\]\((?:\.\./)*samples/([^)]+)\)", text))) == _FILES
     assert [name for name in re.findall(r" (docs/samples/\S+)", text) if not (ROOT / name).is_file()] == []
 
 

@@ -56,7 +56,7 @@ TESTS = {
 
 
 def test_each_row_has_tests_that_exist():
-    section = (ROOT / "docs/security.md").read_text().partition("\n## Who can do what\n")[2]
+    section = (ROOT / "docs/operations/security.md").read_text().partition("\n## Who can do what\n")[2]
     rows = re.findall(r"^\| (.*?) \|", section.partition("\n## ")[0], re.MULTILINE)[2:]
     for row, (who, tests) in zip(rows, TESTS.items(), strict=True):
         assert row.startswith(who)

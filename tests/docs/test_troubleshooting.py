@@ -1,4 +1,4 @@
-"""docs/troubleshooting.md has a section for each kind of problem, and each alert points to a section."""
+"""troubleshooting.md has a section for each kind of problem, and each alert points to a section."""
 
 import ast
 import json
@@ -14,7 +14,7 @@ from tests.docs.command_lines import ROOT
 from tests.support.needs import demand
 from tests.support.pages import anchors
 
-PAGE = ROOT / "docs/troubleshooting.md"
+PAGE = ROOT / "docs/operations/troubleshooting.md"
 RULES = ROOT / "docs/samples/prometheus-rules.yml"
 
 
@@ -46,7 +46,7 @@ def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
     demand(None if shutil.which("promtool") else "there is no `promtool`; `scripts/setup --all` installs it")
     annotations = {
         "summary": "The work of db is not being done; see `polity status`",
-        "runbook": "docs/troubleshooting.md#blocked",
+        "runbook": "docs/operations/troubleshooting.md#blocked",
     }
     alerts = [{"exp_labels": {"role": "db"}, "exp_annotations": annotations}]
     test = {
@@ -62,5 +62,5 @@ def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
 
 def test_the_page_on_status_links_each_kind():
     assert set(ProblemKind) <= set(
-        re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/status.md").read_text())
+        re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/operations/status.md").read_text())
     )

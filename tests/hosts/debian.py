@@ -33,7 +33,7 @@ def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Ite
         suite, *stock = request.param.split()
         run("mmdebstrap", *_CONTENT, suite, tree)
         shutil.copy(package, tree / "srv")
-        download, pack, *_ = commands("docs/operations.md", "## Installing")
+        download, pack, *_ = commands("docs/operations/install.md", "## Installing")
         run("chroot", tree, "sh", "-ec", f"cd /srv; {download}; {pack}")
         if stock:  # further packages that a test may install
             run(

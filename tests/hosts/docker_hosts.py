@@ -1,4 +1,4 @@
-"""A real Docker inside of hosts in namespaces, with the stack of docs/recipes/container.md."""
+"""A real Docker inside of hosts in namespaces, with the stack of docs/guides/recipes/container.md."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The floating address of docs/recipes/floating-address.md on a site, for its tests and its benchmark."""
+"""The floating address of docs/guides/recipes/virtual-ip.md on a site, for its tests and its benchmark."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def install(site: Site) -> None:
     """Follows the recipe, and starts a server on each host that answers with the host's name."""
     for host in site.hosts:
         host.install("/etc/systemd/system/name.service", _SERVER)
-    on_all(site, "\n".join(["systemctl enable --now name", *commands("floating-address", "Set it up")]))
+    on_all(site, "\n".join(["systemctl enable --now name", *commands("virtual-ip", "Set it up")]))
 
 
 def answering(site: Site, timeout_s: float = 1.0) -> str:

@@ -12,7 +12,7 @@ _CONSOLE = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 def installation(heading: str) -> str:
     """The commands for root under a heading, as a script."""
-    page = (ROOT / "docs" / "samples.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/samples.md").read_text(encoding="utf-8")
     section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     lines = [line for block in _CONSOLE.findall(section) for line in block.splitlines()]
     commands = [line[2:] for line in lines if line.startswith("# ")]
@@ -20,7 +20,7 @@ def installation(heading: str) -> str:
     return "\n".join(commands)
 
 
-def recipe(heading: str, name: str = "nodes.md") -> Iterator[list[tuple[str, str]]]:
+def recipe(heading: str, name: str = "operations/nodes.md") -> Iterator[list[tuple[str, str]]]:
     """The blocks of commands below a heading: each line with its host, or "" for all hosts."""
     page = (ROOT / "docs" / name).read_text(encoding="utf-8")
     section = page.partition(f"\n### {heading}\n")[2].partition("\n##")[0]

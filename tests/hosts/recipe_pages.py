@@ -1,4 +1,4 @@
-"""Reads the commands that the pages in docs/recipes tell the user to type."""
+"""Reads the commands that the pages in docs/guides/recipes tell the user to type."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.hosts.machine import ROOT
 
 
 def text(page: str) -> str:
-    return (ROOT / "docs" / "recipes" / f"{page}.md").read_text(encoding="utf-8")
+    return (ROOT / "docs/guides/recipes" / f"{page}.md").read_text(encoding="utf-8")
 
 
 def commands(page: str, heading: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Adopts, restarts, moves, crashes and removes each server of docs/recipes/servers.md, by the line there.
+"""Adopts, restarts, moves, crashes and removes each server of servers.md, by the line there.
 
 Prints a line for each server, and exits with 1 if any has failed. Needs root and mmdebstrap. The first run
 builds a Debian with all the packages. Delete that folder after a change of the table's packages.

@@ -65,8 +65,8 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     db1, db2, db3 = debian.hosts
     assert len({host.read("/proc/sys/kernel/random/boot_id") for host in debian.hosts}) == 3
     (install,) = commands("README.md", "## Set up a cluster")
-    assert [install] == commands("docs/tutorial.md", "## 1. Set up the nodes")
-    unpack = commands("docs/operations.md", "## Installing")[2]
+    assert [install] == commands("docs/getting-started/tutorial.md", "## 1. Set up the nodes")
+    unpack = commands("docs/operations/install.md", "## Installing")[2]
     # db3 has no internet and gets one file.
     db3.do("rm -r /var/lib/apt/lists /var/cache/apt; mkdir /srv/new; cp polity.tar /srv/new")
     ways = (install, install, f"cd /srv/new; {unpack}")
@@ -77,10 +77,10 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     check_serfs_own_error(db1)
     type_in(debian, steps("README.md", "Set up a cluster"))
     # The tutorial repeats the commands of the README, and its `init` then finds a founded polity.
-    (host, command, _), *joins = steps("docs/tutorial.md", "1. Set up the nodes")
+    (host, command, _), *joins = steps("docs/getting-started/tutorial.md", "1. Set up the nodes")
     type_in(debian, [(host, command, []), *joins])
     follow_tutorial(debian)
-    type_in(debian, steps("docs/elections.md", "From a shell"))
+    type_in(debian, steps("docs/guides/elections.md", "From a shell"))
     on_all(debian, "polity doctor")
     db3.do("polity run backup --slot '0 3 * * *' -- true")  # with the bundled cronsim
     assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click

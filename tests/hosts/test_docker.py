@@ -1,4 +1,4 @@
-"""The stack of docs/recipes/container.md under a real Docker: adopted, moved, crashed, and without power.
+"""The stack of container.md under a real Docker: adopted, moved, crashed, and without power.
 
 A bind mount of one folder stands for the shared disk. The watchdog device resets nothing.
 """

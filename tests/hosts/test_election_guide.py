@@ -1,4 +1,4 @@
-"""Runs the examples of docs/elections.md as written, as an ordinary user, with real Serf agents and cron."""
+"""Runs the examples of elections.md as written, as an ordinary user, with real Serf agents and cron."""
 
 import json
 import re
@@ -13,13 +13,13 @@ from tests.hosts.tutorial import steps
 from tests.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
 from tests.support.pages import blocks
 
-GUIDE = "docs/elections.md"
+GUIDE = "docs/guides/elections.md"
 _RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
 
 
 def install(host):
     """Give ops the guide's files, and stand-ins for the reader's own scripts."""
-    configure, *scripts = blocks("elections", "sh")
+    configure, *scripts = blocks("guides/elections", "sh")
     add_user(host)
     host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/; echo 2.1 >version"))
     host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
@@ -32,7 +32,7 @@ def install(host):
 
 
 def start_serf_with_handlers(host, **settings):
-    start_serf(host, **json.loads(blocks("elections", "json")[0]), **settings)
+    start_serf(host, **json.loads(blocks("guides/elections", "json")[0]), **settings)
 
 
 def calls(site, script):
@@ -70,7 +70,7 @@ def test_the_guide(site_of):
 
     # db1 gets the roles, so that its death makes cron and the handler take over.
     db1.do(as_ops("polity elect report; polity elect cleanup"))
-    crontab = "".join(blocks("elections", "crontab"))
+    crontab = "".join(blocks("guides/elections", "crontab"))
     on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
     on_all(site, "touch /run/crond.reboot; systemctl enable --now cron")  # as if cron had run since the boot
@@ -80,7 +80,8 @@ def test_the_guide(site_of):
         "Not promoting: db1 holds primary (term 3)\n",
     ]
     assert calls(site, "promote") == [["db1", "3"]]
-    program = as_ops(f"/opt/polity/bin/python -c {shlex.quote(blocks('elections', 'python')[0])}")
+    example = blocks("guides/elections", "python")[0]
+    program = as_ops(f"/opt/polity/bin/python -c {shlex.quote(example)}")
     assert [host.do(program) for host in (db2, db3)] == [
         "leading in term 1\n",
         "not leading: db2 holds indexer (term 1)\n",

@@ -1,4 +1,4 @@
-"""docs/recipes/floating-address.md on three hosts: after each fault the address is back, and never on two."""
+"""virtual-ip.md on three hosts: after each fault the address is back, and never on two."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.hosts.recipe_pages import commands, text
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
-PAGE = "floating-address"
+PAGE = "virtual-ip"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 UNIT = f"polity-service@{ADDRESS}.service"
 (ADD,) = commands(PAGE, "Set it up")

@@ -22,5 +22,5 @@ def test_the_tutorial(site_of):
     site = site_of(3)
     install_unit(site)
     on_all(site, "systemctl add-wants multi-user.target timers.target")  # as on a real machine
-    type_in(site, steps("docs/tutorial.md", "1. Set up the nodes"))
+    type_in(site, steps("docs/getting-started/tutorial.md", "1. Set up the nodes"))
     follow_tutorial(site)

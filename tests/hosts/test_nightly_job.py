@@ -1,4 +1,4 @@
-"""docs/recipes/nightly-job.md on three hosts, with a plug pulled before the job and one in the middle of it.
+"""nightly-job.md on three hosts, with a plug pulled before the job and one in the middle of it.
 
 `test_jobs.py` has the timer itself start a job.
 """

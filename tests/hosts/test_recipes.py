@@ -1,4 +1,4 @@
-"""The recipes for changing nodes do what docs/nodes.md says, as they stand there."""
+"""The recipes for changing nodes do what docs/operations/nodes.md says, as they stand there."""
 
 from __future__ import annotations
 

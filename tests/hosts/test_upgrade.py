@@ -47,7 +47,7 @@ def test_a_service_of_the_latest_release_keeps_its_process_its_term_and_its_clie
     for host in (db1, db2):
         host.do(f"polity service add web --ip {ADDRESS}/24 --timeout 60")
 
-    (upgrade,) = commands("docs/upgrading.md", "# Upgrading")
+    (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
     server = pid(db1, "web")
     with debian.client.inside():
         connection = socket.create_connection((ADDRESS, 7000), 30)
@@ -78,8 +78,8 @@ def test_a_supervisor_that_cannot_replace_itself_keeps_its_service_until_a_drain
     server = db1.property("web", "MainPID")
     assert server != "0"
 
-    (upgrade,) = commands("docs/upgrading.md", "# Upgrading")
-    (restart,) = commands("docs/upgrading.md", "## From 0.1.0")
+    (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
+    (restart,) = commands("docs/operations/upgrading.md", "## From 0.1.0")
     for host in debian.hosts:
         before, agent = host.do(VERSION), host.property("polity", "MainPID")
         host.do(upgrade, timeout_s=INSTALLS_S)

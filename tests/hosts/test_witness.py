@@ -14,7 +14,7 @@ def test_a_service_moves_between_the_servers_while_the_witness_only_votes(new_si
     site = new_site()
     db1, db2, witness = site.hosts
     install_unit(site)
-    (((_, init), *joins),) = recipe("Two servers and a witness", "operations.md")
+    (((_, init), *joins),) = recipe("Two servers and a witness", "operations/install.md")
     db1.do(f"{init}; cp /var/lib/serf/keyring /run/shared/keyring", timeout_s=90)
     for host, join in joins:
         site[host].do(f"</run/shared/keyring {join}", timeout_s=90)

@@ -85,7 +85,7 @@ def type_in(site, commands):
 
 def follow_tutorial(site):
     """The steps after the set-up."""
-    page, (db1, db2, db3) = "docs/tutorial.md", site.hosts
+    page, (db1, db2, db3) = "docs/getting-started/tutorial.md", site.hosts
     type_in(site, [*steps(page, "2. Add a job"), *steps(page, "3. Keep a service running")])
     assert [host.property("clock", "ActiveState") for host in (db1, db2)] == ["active", "inactive"]
     site.pull_plug(db1)

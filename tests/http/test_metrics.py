@@ -167,7 +167,9 @@ def test_samples_ask_for_metrics_that_exist(metrics):
 def test_the_table_of_metrics_is_complete(metrics):
     text = metrics.text(STATUS | {"roles": ROLES, "slots": SLOTS}).decode()
     names = {family.name for family in text_string_to_metric_families(text)}
-    table = re.findall(r"^\| (`polity_.*?) \|", (SAMPLES.parent / "http.md").read_text(), re.MULTILINE)
+    table = re.findall(
+        r"^\| (`polity_.*?) \|", (SAMPLES.parent / "operations/http.md").read_text(), re.MULTILINE
+    )
     assert set(re.findall(r"polity_\w+", " ".join(table))) == {name for name in names if "polity" in name}
 
 
@@ -199,8 +201,8 @@ def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
         ],
     }
     runbooks = {
-        "PolityNoQuorum": "docs/troubleshooting.md#no_quorum",
-        "PolityVoterSilent": "docs/troubleshooting.md#a-node-does-not-answer",
+        "PolityNoQuorum": "docs/operations/troubleshooting.md#no_quorum",
+        "PolityVoterSilent": "docs/operations/troubleshooting.md#a-node-does-not-answer",
     }
     alerts = [
         {

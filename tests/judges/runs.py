@@ -11,7 +11,7 @@ There are four rules for each role:
     R3    the guard never accepts a lower term after a higher one
     R4    a slot is run once, and never after a later one
 
-R2 has the one exception of `docs/guarantees.md`: a command that was paused together with its watchdog
+R2 has the one exception of `guarantees.md`: a command that was paused together with its watchdog
 may run for an instant after both wake up. The tests say which nodes they paused as a whole, and when. The
 exception applies only to commands of these nodes, and only for that instant. R3 has no exception.
 """

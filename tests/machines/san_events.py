@@ -160,7 +160,7 @@ def broken_fence_trial(trial: SAN) -> None:
 
 
 def freed_by_hand(trial: SAN) -> None:
-    section = (ROOT / "docs/disk-fence.md").read_text().partition("## Freeing a disk")[2]
+    section = (ROOT / "docs/guides/disk-fence.md").read_text().partition("## Freeing a disk")[2]
     section = section.replace("/dev/sda", trial.target.path_to(1, PATHS[0]))
     lines = re.findall(r"^# (sg_.+)", section, re.MULTILINE)
     trial.site.polity(f"pause {trial.role} --timeout 300")

@@ -34,7 +34,7 @@ def test_a_message_says_what_since_when_and_what_helps(tmp_path):
     assert request.body.decode().split("\n") == [
         "[shop] FAIL web is down",
         "    `polity log`",
-        f"    Since 1970-01-01 00:00:00 UTC. Runbook: {ROOT}/docs/troubleshooting.md#down",
+        f"    Since 1970-01-01 00:00:00 UTC. Runbook: {ROOT}/docs/operations/troubleshooting.md#down",
         "Sent by n1. Open problems: 1.",
     ]
 

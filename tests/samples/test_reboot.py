@@ -1,4 +1,4 @@
-"""The rolling reboot of docs/samples.md on three hosts with nginx, a floating address and a job each minute.
+"""The rolling reboot of samples.md on three hosts with nginx, a floating address and a job each minute.
 
 `reboot_trials.py` has the cases that take too long for CI.
 """

@@ -1,4 +1,4 @@
-"""Formats tenures and times, as text and for the JSON of docs/json.md."""
+"""Formats tenures and times, as text and for the JSON of docs/reference/json.md."""
 
 from collections.abc import Sequence
 from datetime import datetime

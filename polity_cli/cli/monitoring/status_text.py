@@ -74,7 +74,7 @@ def _problems(work: Work, most: int | None) -> list[str]:
     kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
     lines += _rest(len(work.problems), most)
     if kinds:
-        lines.append(f"{manual_page('troubleshooting.md')} explains: {kinds}")
+        lines.append(f"{manual_page('operations/troubleshooting.md')}: {kinds}")
     return lines
 
 

@@ -22,7 +22,7 @@ class RoleOutcome(NamedTuple):
     seconds: float
 
     def answer(self, data: Mapping[str, object], text: str = "", note: str = "") -> Answer:
-        """Return the command's answer: `data` amid the keys that docs/json.md lists for all operations."""
+        """Return the command's answer: `data` amid the keys that json.md lists for all operations."""
         outcome = self.outcome
         data = {
             "role": self.role,

@@ -39,7 +39,7 @@ def content(
     attempts: Sequence[SlotRun] = (),
     seconds: float = 0.0,
 ) -> dict[str, object]:
-    """The JSON object, as docs/json.md describes it."""
+    """The JSON object, as docs/reference/json.md describes it."""
     return {
         "command": "run",
         "role": role,

@@ -143,7 +143,7 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
                     f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
                     "role moves",
                     f"if the nodes share it, name {member} before the mount. See "
-                    f'"LVM and LUKS" in {manual_page("services.md")}',
+                    f'"LVM and LUKS" in {manual_page("guides/services.md")}',
                 )
 
 

@@ -16,7 +16,7 @@ from polity_cli.units.storage.registry import storage_of
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.fence import Fence
 
-_BY_HAND = f'See "Freeing a disk" in {manual_page("disk-fence.md")}.'
+_BY_HAND = f'See "Freeing a disk" in {manual_page("guides/disk-fence.md")}.'
 
 
 def admit(node: str, before: Definition, after: Definition) -> list[str]:

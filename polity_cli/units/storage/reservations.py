@@ -71,7 +71,7 @@ def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
         raise ReservationTaken(
             f"{disk.path} is reserved by another role or program, with the key {found.key:#x}",
             hint="give each role a whole disk; if no machine uses the disk any more, "
-            f'see "Freeing a disk" in {manual_page("disk-fence.md")}',
+            f'see "Freeing a disk" in {manual_page("guides/disk-fence.md")}',
         )
     return found
 

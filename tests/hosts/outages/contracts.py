@@ -71,7 +71,7 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
 
 
 def _stopped_by_add(action: Action, before: View) -> set[str]:
-    """See "Changing a service" in docs/services.md."""
+    """See "Changing a service" in docs/guides/services.md."""
     machine = before.machines[action.node]
     new = action.line
     old = machine.ties.get(action.role)

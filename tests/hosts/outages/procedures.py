@@ -30,7 +30,7 @@ class Procedures:
         self._see = see
 
     def rename(self) -> Iterator[Action]:
-        """See "Changing a service" in docs/services.md. The first line comes too early."""
+        """See "Changing a service" in docs/guides/services.md. The first line comes too early."""
         old = max(OTHER_NAME, key=lambda role: len(self._see().having(role)))
         new = OTHER_NAME[old]
         if line := self._line_of(old):
@@ -56,7 +56,7 @@ class Procedures:
         yield polity("undrain", node, _TIMEOUT, target=node)
 
     def rescue(self) -> Iterator[Action]:
-        """See "When a majority is lost" in docs/electorate.md. A second survivor can only be no voter."""
+        """See "When a majority is lost" in nodes.md. A second survivor can only be no voter."""
         survivor, *lost = self._rng.sample(NODES, len(NODES))
         others = [lost.pop()] if self._rng.random() < 0.6 else []
         for node in others:

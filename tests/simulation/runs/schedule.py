@@ -1,4 +1,4 @@
-"""Simulates a schedule of runs and checks the promises of `docs/running.md`.
+"""Simulates a schedule of runs and checks the promises of `docs/guides/locks.md`.
 
 - Safety: no two commands of a role run at once, and no slot is run twice (`tests/judges/runs.py`).
 - Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B2).

@@ -22,7 +22,7 @@ _HANDLER_NAMES = (
     *("initial-split-brain", "split-brain", "before-resync-source", "before-resync-target"),
     "after-resync-target",
 )
-_OTHER_FENCES = f"see {manual_page('recipes/mirror.md')}, or choose another fence"
+_OTHER_FENCES = f"see {manual_page('guides/recipes/mirror.md')}, or choose another fence"
 
 
 class _RequiredSetting(NamedTuple):
