@@ -49,6 +49,7 @@ nav:
       - operations/security.md
       - operations/troubleshooting.md
   - Reference:
+      - reference/glossary.md
       - reference/cli.md
       - reference/configuration.md
       - reference/json.md

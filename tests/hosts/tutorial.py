@@ -95,5 +95,5 @@ def follow_tutorial(site):
     status = partial(db3.run, "polity status --strict")
     wait_for(lambda: not status().returncode, _LIMIT_S, "db1's return", seen=lambda: status().stdout)
     assert db3.do("polity who -q clock") == "db2\n"
-    type_in(site, [*steps(page, "5. Move the work on purpose"), *steps(page, "6. Clean up")])
+    type_in(site, [*steps(page, "5. Move the service for maintenance"), *steps(page, "6. Clean up")])
     db3.do("polity status --strict")
