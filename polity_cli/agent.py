@@ -189,14 +189,14 @@ class Agent:
             began_at = time.time()
             try:
                 new = self._load_settings()
-                check_reload(self._settings, new, "the agent")
+                check_reload(self._settings, new, "`polity agent`")
                 self._apply(self._settings, new)
             except PolityError as error:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
                 return why
             self._board.reloaded_at = began_at
-        logger.info("the configuration was read again, and is in force")
+        logger.info("the configuration was reloaded")
         return ""
 
     def _apply(self, old: Settings, new: Settings) -> None:
@@ -265,7 +265,11 @@ class Agent:
         node = node_name(serf)
         if self._node not in (None, node) and not self._is_renamed:
             self._is_renamed = True
-            logger.warning("restarting as another voter, because Serf's node %s is now %s", self._node, node)
+            logger.warning(
+                "restarting with a new voter identity, because the Serf node name changed from %s to %s",
+                self._node,
+                node,
+            )
             self._stopping.set()
             if self._exchange is not None:
                 self._exchange.stop()
@@ -340,7 +344,7 @@ class Agent:
         self._set_votes(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node)
-        status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
+        status = f"voting as {node}" if self._votes else (f"serving as the non-voter {node}")
         if not self._votes:
             self._record_follower.fetch_soon()
         logger.info("%s with %s", status, self._ledger.path)
@@ -404,9 +408,9 @@ class Agent:
     def _set_votes(self, votes: bool) -> None:
         if votes != self._votes:
             why = (
-                "it is enrolled, or has the voters' tag"
+                "it is on the voter list, or has the voter tag"
                 if votes
-                else "it is not enrolled, and lacks the voters' tag"
+                else "it is not on the voter list, and has no voter tag"
             )
             logger.debug("electorate: this node %s, because %s", "votes" if votes else "does not vote", why)
         self._votes = votes
@@ -434,7 +438,7 @@ class Agent:
             with ExitStack() as on_error:
                 serf = on_error.enter_context(self._connect())
                 if self._check_name(serf) != node:
-                    raise SerfUnreachable(f"Serf's node is no longer {node}")
+                    raise SerfUnreachable(f"the Serf node name is no longer {node}")
                 on_error.pop_all()
             return serf
 
@@ -467,7 +471,7 @@ class Agent:
     def _connection_changed(self, change: Change) -> None:
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
-            status = f"STATUS=serf is away: {change.error}"
+            status = f"STATUS=the Serf agent is unreachable: {change.error}"
             is_late = self._voters_serf is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
@@ -481,7 +485,9 @@ class Agent:
         while not self._stopping.wait(_TICK_S):
             try:
                 if roles := orphans.due():
-                    logger.debug("%s: gives back, because no run has the run file", ", ".join(sorted(roles)))
+                    logger.debug(
+                        "%s: releasing, because the process that held it has exited", ", ".join(sorted(roles))
+                    )
                     with self._client.session(self._stopping) as session:
                         give_back(session, self._settings, roles)
                     failures = 0
@@ -490,7 +496,7 @@ class Agent:
             except (PolityError, OSError) as error:
                 failures += 1
                 logger.warning(
-                    "cannot give back the role of a run that was killed; trying again later: %s",
+                    "cannot release the role of a process that was killed; trying again later: %s",
                     error,
                     extra=occurrence(failures),
                 )
@@ -534,7 +540,10 @@ def _check_address(serf: SerfClient, rpc_addr: str) -> None:
     node = node_name(serf)
     for me in serf.members():
         if me.name == node and not is_local(me.addr) and bound_host(rpc_addr, me.port) == me.addr:
-            raise SerfUnreachable(f"this machine lacks Serf's address {me.addr}: see `polity doctor`")
+            raise SerfUnreachable(
+                f"the Serf agent uses the address {me.addr}, which is not configured on this machine; "
+                "run `polity doctor`"
+            )
 
 
 def _check(ledger: Ledger) -> None:
@@ -543,7 +552,8 @@ def _check(ledger: Ledger) -> None:
     if damages:
         raise LedgerError(
             f"the ledger {ledger.path} is damaged: {damages[0]}",
-            hint="this node does not vote. Move the file away (keep it): the node becomes a new voter",
+            hint="this node cannot vote. Move the file away (keep it) and restart `polity agent`; the node "
+            "then becomes a new voter",
         )
     ledger.check_writable()
 

@@ -25,4 +25,4 @@ def library_text(text: str) -> str:
     return text.for_library if isinstance(text, Hint) else text
 
 
-WAIT_LONGER = Hint("wait longer with --timeout", for_library="give a longer timeout_s")
+WAIT_LONGER = Hint("wait longer with --timeout", for_library="increase timeout_s")

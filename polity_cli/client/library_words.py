@@ -19,12 +19,12 @@ T = TypeVar("T")
 PHRASES = {
     "another `polity run` of ": "another block or run of ",
     " by runs on ": " by blocks or runs on ",
-    "a command may be running for ": "work may be under way for ",
+    "a command may be running for ": "work may be in progress for ",
     "started by a `polity run` that is not": "in a process that is not",
-    "the command starts once the earlier one": "the block starts once the earlier work",
+    "the command starts once the previous one": "the block starts once the previous work",
     " for another command": " for other work",
-    "is lost: its command ": "is lost: its work ",
-    "is lost: the command for ": "is lost: the work for ",
+    "was not completed: its command ": "was not completed: its work ",
+    "was not completed: the command for ": "was not completed: the work for ",
     "; its command for the slot ": "; its work for the slot ",
     " is paused, but its command": " is paused, but its work",
 }

@@ -169,9 +169,9 @@ class Candidacy:
         won = _tenure_after_transfer(session, job, outcome)
         if won is None:
             return None
-        text = f"{session.node} takes {job.role} over from {held.holder}, whose lease is over"
+        text = f"{session.node} is taking over {job.role} from {held.holder}, whose lease has expired"
         if held.slot != held.after_slot:
-            text += f"; its command for the slot {held.slot} was cut off"
+            text += f"; its command for the slot {held.slot} was interrupted"
         self._frontend.report(text, is_urgent=True)
         return won
 
@@ -216,10 +216,10 @@ def lost_to(
 
 def run_under_way(role: str, node: str) -> Busy:
     return Busy(
-        f"another `polity run` of {role} is under way on {node}",
+        f"another `polity run` of {role} is already running on {node}",
         hint=Hint(
-            "only one can run at a time; with --wait, this one waits for its turn",
-            for_library="only one can run at a time; with wait=True, this one waits for its turn",
+            "only one can run at a time; use --wait to wait for the other one to finish",
+            for_library="only one can run at a time; pass wait=True to wait for the other one to finish",
         ),
     )
 
@@ -236,8 +236,8 @@ def _busy(role: str, node: str) -> Busy:
         f"a command may be running for {role} on {node}, started by a `polity run` that is not visible from "
         "here",
         hint=Hint(
-            "check other containers; if that run was killed, try again when its lease is over",
-            for_library="check other containers; if that process was killed, "
-            "try again when its lease is over",
+            "check other containers; if that process was killed, try again after its lease expires",
+            for_library="check other containers; if that process was killed, try again after its lease "
+            "expires",
         ),
     )

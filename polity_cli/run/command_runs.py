@@ -134,7 +134,8 @@ def check_machine(job: Job, settings: Settings) -> None:
     """Raise PolityError if this machine could not start the job's command, or could not end it."""
     if not processes.can_be_found():
         raise BadConfiguration(
-            "/proc does not show here which processes a command starts, so polity could not end all of them",
+            "cannot list child processes in /proc, so polity would be unable to stop all of the command's "
+            "processes",
             hint="mount the /proc of polity's own process namespace, as `nsenter --mount --pid` and "
             "`unshare --mount-proc` do",
         )

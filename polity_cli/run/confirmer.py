@@ -44,7 +44,10 @@ _BY_SERF_S = 2.0
 """Ample for a confirmation by Serf, with a lost query."""
 _MOST_RENEWING = 16
 """All roles of a process are late together, and each query needs a session with about five descriptors."""
-_NO_BEATS = f"beats need an agent, a stable electorate and a lease up to {LONGEST_BEATEN_S} s"
+_NO_BEATS = (
+    "heartbeats require `polity agent`, no voter change in progress, and a lease of at most "
+    f"{LONGEST_BEATEN_S} s"
+)
 
 _Key = tuple[Client, str, bytes]
 
@@ -146,7 +149,10 @@ class Confirmer:
     def on_beaten(self, asked_s: float) -> None:
         """Confirm the role as of `asked_s`, because a quorum has kept both beats, and plan the next beat."""
         if self._renewer is not None:
-            logger.debug("%s: needs no renewer any more, because a quorum keeps its beats", self.lease.role)
+            logger.debug(
+                "%s: no longer renewing the lease on disk, because a quorum accepts its heartbeats",
+                self.lease.role,
+            )
             self._renewer.stop()
         self._renewer = None
         self._failures = 0
@@ -177,7 +183,7 @@ class Confirmer:
         if self._renewer is not None:
             self._renewer.hurry()
             return
-        logger.debug("%s: renews on the voters' disks, because %s", self.lease.role, why)
+        logger.debug("%s: renewing the lease on the voters' disks, because %s", self.lease.role, why)
         held = self.held._replace(confirmed_s=self._confirmed_s)
         renewer = Renewer(
             held,
@@ -239,7 +245,9 @@ class _HeartbeatThread:
         due = [role for role in roles if role.due_s <= now_s]
         if due:
             self._confirm(due[:MOST_BEATEN], follower)
-        late_s = self._help_late_roles(Confirmer.late_between_beats_s, "no quorum keeps its beats")
+        late_s = self._help_late_roles(
+            Confirmer.late_between_beats_s, "its heartbeats are not accepted by a quorum"
+        )
         follow_s = self._follow(roles, follower)
         beat_s = min(role.due_s for role in roles)
         self._hear_news(follower, min(late_s, follow_s, beat_s) - boottime_s())
@@ -252,7 +260,7 @@ class _HeartbeatThread:
         for role in self.roles:
             term = terms.get(role.lease.role, 0)
             if term > role.lease.term:
-                role.ask_now(f"there is news of term {term}")
+                role.ask_now(f"a later term, {term}, was announced")
 
     def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
         """Follow the roles that are old enough. Returns when the next role will be."""
@@ -281,9 +289,10 @@ class _HeartbeatThread:
         """Like `_help_late_roles`, by what the agent says about this unanswered beat."""
         if beat.expects_quorum:
             return self._help_late_roles(
-                lambda role: role.late_on_sound_paths_s(self._agent_heard_s), "this node's agent is silent"
+                lambda role: role.late_on_sound_paths_s(self._agent_heard_s),
+                "the local `polity agent` is not responding",
             )
-        why = f"its beat reaches no quorum; paths in doubt: {sorted(beat.doubted)}"
+        why = f"its heartbeats do not reach a quorum; suspect connections: {sorted(beat.doubted)}"
         return self._help_late_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:

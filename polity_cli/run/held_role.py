@@ -78,9 +78,10 @@ class HeldRole(NamedTuple):
         raise OutcomeUnknown(
             f"nothing was started for {self.job.role}: {why}",
             hint=Hint(
-                f"the slot {self.job.slot} may count as used now; the same command starts if it does not",
-                for_library=f"the slot {self.job.slot} may count as used now; "
-                "the same hold succeeds if it does not",
+                f"the slot {self.job.slot} may have been recorded as used; run the same command again, "
+                "which starts the job only if the slot is still free",
+                for_library=f"the slot {self.job.slot} may have been recorded as used; call hold() again, "
+                "which succeeds only if the slot is still free",
             ),
         )
 

@@ -155,7 +155,7 @@ class Holder:
         elif (answer.holder, answer.term) == (self._node, self._term):
             self.deadline_s = max(self.deadline_s, asked_s + self._job.bounds.grace_s)
             if self._is_doubtful:
-                text = f"a quorum confirms again that {self._node} holds {self._job.role}"
+                text = f"contact with the voters is restored: {self._node} still holds {self._job.role}"
                 self._notices.append(Notice(INFO, text, self._doubts))
             self._is_doubtful = False
         else:
@@ -199,10 +199,10 @@ class Holder:
             self._doubts += 1
             work = self._job.unit or "the work"
             shown_s = round(left_s, 1 if left_s < 2 else 0)
-            fate = f"Without a confirmation {work} will be stopped in {shown_s:g} s"
+            fate = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
             if self.is_pinned:
                 fate = f"It is pinned, so {work} keeps running"
-            text = f"no quorum confirms that {self._node} still holds {self._job.role}: {error}. {fate}"
+            text = f"cannot confirm that {self._node} still holds {self._job.role}: {error}. {fate}"
             self._notices.append(Notice(WARNING, text, self._doubts))
         self._is_doubtful = True
 
@@ -222,5 +222,8 @@ class Holder:
                 self.fail(failure, now_s)
             elif self._failed_checks == 1:
                 self._failed_rows += 1
-                text = f"{role} has failed a health check, and is stopped if {check.retries} fail in a row"
+                text = (
+                    f"{role} failed a health check, and will be stopped after {check.retries} failures "
+                    "in a row"
+                )
                 self._notices.append(Notice(WARNING, f"{text}: {failure}", self._failed_rows))

@@ -51,7 +51,7 @@ class Bounds(NamedTuple):
             bounds.check()
             return bounds
         if given:
-            raise BadInput(f"lease_s and {next(iter(given))} exclude each other", hint="give lease_s alone")
+            raise BadInput(f"lease_s cannot be combined with {next(iter(given))}", hint="pass only lease_s")
         if not 1 <= lease_s <= DAY_S or lease_s % 1:
             raise BadInput(f"lease_s must be a whole number of seconds from 1 to {DAY_S}, not {lease_s!r}")
         return Bounds.of_lease(int(lease_s))
@@ -90,9 +90,10 @@ class Bounds(NamedTuple):
         """Raise BadInput if these bounds would stop a healthy command."""
         if self.grace_s < 2 * self.check_s:
             raise BadInput(
-                f"a grace of {self.grace_s:g} s leaves no room for a confirmation every {self.check_s:g} s",
+                f"a grace period of {self.grace_s:g} s is too short for a check interval of "
+                f"{self.check_s:g} s",
                 hint=Hint(
-                    "give --grace at least twice --check", for_library="make grace_s at least twice check_s"
+                    "set --grace to at least twice --check", for_library="make grace_s at least twice check_s"
                 ),
             )
 

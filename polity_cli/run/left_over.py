@@ -75,7 +75,7 @@ def give_back(session: Session, settings: Settings, roles: Container[str] | None
             continue  # the next check retries
         lock.clear()
         if was_held:
-            logger.info("gave %s back, which an earlier run on %s had left held", role, session.node)
+            logger.info("released %s, which was left held by an earlier process on %s", role, session.node)
 
 
 def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:

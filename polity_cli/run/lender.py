@@ -39,7 +39,7 @@ class RunFileService:
             self._ledger = self._ledger or Ledger.open(ledger_path(*self._place), self._node)
             self._ledger.save_end(check_role(role), term, polity)
         except PolityError as error:
-            self._log("cannot record the end of another user's command", error)
+            self._log("cannot record that another user's command has exited", error)
 
     def _log(self, what: str, error: Exception) -> None:
         self._failures += 1

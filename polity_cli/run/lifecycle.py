@@ -172,9 +172,9 @@ class Run:
                     self._unlock()
                 except PolityError as error:
                     if not self._may_retry(error):
-                        logger.debug("%s: makes no further attempt after this: %s", self.job.role, error)
+                        logger.debug("%s: giving up: %s", self.job.role, error)
                         raise
-                    logger.debug("%s: will try again after this: %s", self.job.role, error)
+                    logger.debug("%s: will retry: %s", self.job.role, error)
                     self._stand_back(error)
                 self._waiter.sleep(has_role=self.held is not None)
             raise not_started()
@@ -196,7 +196,7 @@ class Run:
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
-            logger.debug("%s: keeps it after the work, as it was asked to: %s", held.job.role, ended.reason)
+            logger.debug("%s: keeping the role after exit, as requested: %s", held.job.role, ended.reason)
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
@@ -483,7 +483,7 @@ class Run:
             raise
         if tenure is None:
             return None
-        logger.debug("%s: has won term %d, because a quorum has accepted that", job.role, tenure.term)
+        logger.debug("%s: won term %d, because a quorum accepted the request", job.role, tenure.term)
         return self._begin_tenure(session, lock, tenure)
 
     def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
@@ -565,7 +565,7 @@ class Run:
                     return polls > 0
             if self._is_out_of_time:
                 raise Busy(
-                    f"the earlier holder of {held.job.role} may still be at work",
+                    f"the previous holder of {held.job.role} may still be running",
                     hint=f"try again in {ceil(self._earlier_until_s - boottime_s())} s, or wait longer",
                 )
             polls += 1
@@ -588,13 +588,13 @@ class Run:
         left_s = self._earlier_until_s - boottime_s()
         if left_s <= 0:
             why = _why_free(held.tenure, wait)
-            logger.debug("%s: waits for no earlier work in term %d, because %s", role, term, why)
+            logger.debug("%s: not waiting for a previous holder in term %d, because %s", role, term, why)
             self._ended_up_to[role] = term  # this term's command has not started yet
             return False
         where = f" on {wait.node}" if wait.node else ""
         self._waiter.report_once(
-            f"{self.node} holds {role} (term {term}); the command starts once the earlier one{where} has "
-            f"ended, in {ceil(left_s)} s at most",
+            f"{self.node} holds {role} (term {term}); the command starts once the previous one{where} has "
+            f"stopped, in {ceil(left_s)} s at most",
             topic=term,
         )
         return True
@@ -622,14 +622,14 @@ class Run:
         if held.is_held_in(current):
             lease_s = self.job.bounds.lease_s
             logger.debug(
-                "%s: may start, because a quorum has a lease of %d s, and shows %s",
+                "%s: may start, because a quorum recorded a lease of %d s and reports %s",
                 self.job.role,
                 lease_s,
                 current,
             )
             self.held = held._replace(tenure=current, confirmed_s=asked_s)
             return self.held
-        logger.debug("%s: does not start, because a quorum shows %s", self.job.role, current)
+        logger.debug("%s: not starting, because a quorum reports %s", self.job.role, current)
         held.note_end()  # other nodes need not wait for the lease
         self.held = None
         leave_term(held.lock, self.job.role, self.node, current)
@@ -656,8 +656,8 @@ class Run:
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
     ) -> None:
         """Give the role back. A failure is only reported, because this node's voter retries."""
-        work = "has ended" if released else "may still run, here or elsewhere"
-        logger.debug("%s: gives term %d back: %s; the work %s", held.job.role, held.tenure.term, reason, work)
+        work = "has stopped" if released else ("may still be running, here or on another node")
+        logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:
             with self._frontend.giving_back(held) as stop:
                 self.given_back = held.give_back(
@@ -672,9 +672,9 @@ class Run:
                 with suppress(*_SHORTAGES):
                     held.note_end()
             self._frontend.report(
-                f"{held.job.role} (term {held.tenure.term}) is not given back yet: {error}",
-                hint="the voter on this node keeps trying; to do it yourself: "
-                f"`polity resign {shell_word(held.job.role)}`",
+                f"could not release {held.job.role} (term {held.tenure.term}): {error}",
+                hint="polity keeps retrying on this node; to release the role manually, run `polity resign "
+                f"{shell_word(held.job.role)}`",
                 is_urgent=True,
             )
 
@@ -688,10 +688,10 @@ def _why_free(tenure: Tenure, wait: Wait) -> str:
     if tenure.term <= 1:
         return "no node has held the role before"
     if tenure.released:
-        return "the last holder gave the role back after its work had ended"
+        return "the previous holder stopped and released the role"
     if wait.left_s:
-        return "the lease that ran at the win is over"
-    return "a quorum knows of no lease under which work still runs"
+        return "the previous holder's lease has expired"
+    return "a quorum reports no lease that is still in use"
 
 
 def not_started() -> PolityError:

@@ -32,9 +32,9 @@ def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     why = _why_unfit(policy, node, stop)
     if why != "":
         raise check_failed(
-            f"{node} is not fit for {policy.role}: {why or 'interrupted'}",
+            f"{node} is not eligible to hold {policy.role}: {why or 'interrupted'}",
             why or "",
-            hint=f"see only_if in the table [roles.{policy.role}] of this node's configuration",
+            hint=f"check only_if under [roles.{policy.role}] in this node's configuration file",
         )
 
 

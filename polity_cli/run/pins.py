@@ -73,8 +73,8 @@ def refusal(seat: str, found: Pin) -> Pinned:
     reason = f" ({found.reason})" if found.reason else ""
     role, _ = split_seat(seat)
     return Pinned(
-        f"{seat} is pinned to {found.node}{reason}, so polity neither moves nor stops it",
-        hint=f"once that maintenance is over, run `polity unpin {shell_word(role)}`",
+        f"{seat} is pinned to {found.node}{reason}, so polity will not move or stop it",
+        hint=f"when the maintenance is finished, run `polity unpin {shell_word(role)}`",
     )
 
 

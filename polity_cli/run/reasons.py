@@ -18,7 +18,9 @@ NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
 LEFT_HELD = "left held by an earlier run"
 """The role was found in a run file without a run."""
-WHY_LEFT_HELD = "the holder had no quorum, polity was killed there, or the machine went down"
+WHY_LEFT_HELD = (
+    "the holder could not reach a quorum of voters, polity was killed there, or the machine went down"
+)
 """What people are told in place of LEFT_HELD. No ledger keeps this text."""
 RUN_STARTS = "a run starts on the holder"
 """A run has found that its node holds the role, and has started a new term."""

@@ -33,7 +33,7 @@ def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tupl
     left_s = pause_s(log, session.node, time())
     if not left_s:
         return None
-    why = f"its last runs were unhealthy, so the next one starts in {left_s:.0f} s"
+    why = f"it has repeatedly become unhealthy, so the next start is delayed by {left_s:.0f} s"
     return left_s, RetryDelayed(why, hint="`polity log` shows the causes")
 
 

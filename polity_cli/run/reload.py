@@ -39,7 +39,7 @@ class LastGoodSettings:
             self._report_once(error)
             return
         if self._reported:
-            self._frontend.report("the configuration is usable again")
+            self._frontend.report("the configuration is valid again")
         self._client.settings = new
         self._reported = ""
 

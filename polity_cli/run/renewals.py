@@ -74,11 +74,11 @@ class Renewals:
     def _log_order(self, order: HolderOrder) -> None:
         holder = self.holder
         logger.debug(
-            "%s: the order for the work of term %d is to %s: %s. The lease covers it for %.1f s more",
+            "%s: the work of term %d must %s: %s. The lease covers another %.1f s",
             self.held.job.role,
             self.held.tenure.term,
             order.value,
-            holder.lost or holder.unhealthy or "a stop was asked for, or the time limit is reached",
+            holder.lost or holder.unhealthy or "a stop was requested, or the time limit was reached",
             holder.covered_until_s - boottime_s(),
         )
 

@@ -27,7 +27,7 @@ class PolityReplaced(NoQuorum):
     """This node now belongs to another polity, as after a rescue. That polity has `tenure` for the role."""
 
     def __init__(self, electorate: Electorate, tenure: Tenure) -> None:
-        super().__init__("this node belongs to another polity now")
+        super().__init__("this node now belongs to a different cluster")
         self.electorate = electorate
         self.tenure = tenure
 
@@ -137,7 +137,7 @@ class Renewer:
         elif session.has_agent:
             session.spare_serf()
         else:
-            raise NoQuorum(f"no quorum has answered; Serf shows {len(alive)} voters alive")
+            raise NoQuorum(f"cannot reach a quorum of voters; Serf shows {len(alive)} voters alive")
 
     def _pause_after_answer_s(self) -> float:
         """Return the time until the next query: longer after a slow one, because Serf carries few queries."""

@@ -216,9 +216,11 @@ class Reporter:
         is_unfit = answer.get("is_unfit") is True
         if is_unfit != self._is_unfit:
             verdict = (
-                "goes last, because the agent knows a" if is_unfit else "is fit, because the agent knows no"
+                "last in line, because `polity agent` reports a"
+                if is_unfit
+                else "eligible, because `polity agent` reports no"
             )
-            logger.debug("%s: %s failed start or fault of this node", self._work.role, verdict)
+            logger.debug("%s: %s failed start or fault on this node", self._work.role, verdict)
         self._is_unfit = is_unfit
 
     def _send(self) -> None:

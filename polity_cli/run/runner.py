@@ -260,7 +260,7 @@ class Runner:
         if self._holder.unhealthy:
             why = f"is unhealthy on {self._held.node}: {self._holder.unhealthy}"
         else:
-            why = f"has run for its --max-runtime of {job.max_runtime_s:.10g} s"
+            why = f"has reached its --max-runtime of {job.max_runtime_s:.10g} s"
         logger.error("%s %s. The command is being stopped", job.role, why)
 
     def _start_confirmer(self) -> bool:
@@ -307,8 +307,8 @@ class Runner:
             case WatchdogEvent.REFUSED:
                 name = signal.Signals(int(rest[0])).name
                 logger.warning(
-                    "cannot pass %s on, because the command runs as another user. To end it: "
-                    "`sudo kill -- -%d`",
+                    "cannot forward %s, because the command runs as another user. To stop it, run `sudo "
+                    "kill -- -%d`",
                     name,
                     self._pid,
                 )
@@ -332,8 +332,9 @@ class Runner:
         if job.slot:
             self._has_cut_children = job.linger_s > 0
             logger.warning(
-                "the command of %s has ended, and polity stops the processes that it has left behind: "
-                "%s. They get --linger, %.10g s, unless --max-runtime or a stop comes first",
+                "the command of %s exited but left background processes, which polity is stopping: %s. Use "
+                "--linger (currently %.10g s) to give them more time; --max-runtime and stop requests "
+                "still apply",
                 job.role,
                 names,
                 job.linger_s,
@@ -341,8 +342,8 @@ class Runner:
             return
         self._has_detached = is_service(job)
         logger.warning(
-            "%s has ended, and polity stops the processes that it has left behind: %s. "
-            "Run servers in the foreground, such as `nginx -g 'daemon off;'`",
+            "%s exited but left background processes, which polity is stopping: %s. Run servers in the "
+            "foreground, for example `nginx -g 'daemon off;'`",
             job.argv[0],
             names,
         )

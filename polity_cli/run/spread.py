@@ -118,7 +118,7 @@ class StandbyBalancer:
         heir = self._count(session)
         if heir == session.node:
             return False
-        logger.debug("%s: goes to the end of the queue, because %s has fewer services", self._role, heir)
+        logger.debug("%s: moving to the end of the queue, because %s has fewer services", self._role, heir)
         self._stepped_s = monotonic()
         return True
 

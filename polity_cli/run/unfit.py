@@ -116,7 +116,9 @@ class UnfitStandby:
             reason=f"not fit: {why}",
         )
         if outcome.verdict is Verdict.RECALLED:
-            text = f"{seat} was transferred to {session.node}, which is not fit and gives it back: {why}"
+            text = (
+                f"{seat} was transferred to {session.node}, which is not eligible and has released it: {why}"
+            )
             self._frontend.report(text, is_urgent=True)
 
 

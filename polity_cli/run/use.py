@@ -52,6 +52,6 @@ def record_use(session: Session, role: str, job: Job, won: Tenure, limit_s: floa
     try:
         uses.record(session, role, use, won, Deadline(limit_s))
     except PolityError as error:  # the work matters more than its record
-        logger.debug("%s: goes on without its record as a %s: %s", role, use.kind, error)
+        logger.debug("%s: continuing, but could not record the role as a %s: %s", role, use.kind, error)
         return False
     return True

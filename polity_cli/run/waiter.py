@@ -306,8 +306,17 @@ class Waiter:
         crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
         until_s = self._failed_s + self._jitter * self._backoff_s(seats, crowd, has_agent=has_agent)
         if not self._failures or is_voter_back or monotonic() >= until_s:
-            why = "a voter or the agent is back" if monotonic() < until_s else "its pause is over"
-            logger.debug("%s: asks again after %d silences, because %s", self._job.role, self._failures, why)
+            why = (
+                "a voter or `polity agent` is reachable again"
+                if monotonic() < until_s
+                else ("the retry delay has passed")
+            )
+            logger.debug(
+                "%s: retrying after %d attempts without a quorum, because %s",
+                self._job.role,
+                self._failures,
+                why,
+            )
             self._failed_s = -inf
             return False
         self._check_limit()
@@ -483,7 +492,7 @@ class Waiter:
             StandbyBalancer(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
         )
         logger.debug(
-            "%s: joins the queue with priority %d; lower numbers come first", self._job.role, priority
+            "%s: joining the queue with priority %d; lower numbers come first", self._job.role, priority
         )
         self._renew(session, self._place, seats)
         if self._heir is not None and seats.position.ahead:  # the heir may give way to it
@@ -554,7 +563,9 @@ class Waiter:
             if job.wait:
                 self._report(why)
         elif not any(_is_paused_for_health(seat) for seat in seats.all):
-            self._why = Busy(f"other runs wait for {job.role}, and come first", hint="see `polity who`")
+            self._why = Busy(
+                f"other processes are ahead in the queue for {job.role}", hint="see `polity who`"
+            )
 
     def _ask_who(self, session: Session, seats: Seats) -> PolityError | None:
         """Ask about the only seat. Returns the error for its holder, or None if it is vacant."""
@@ -625,7 +636,7 @@ class Waiter:
             return
         if other == slot:
             raise SlotTaken(
-                f"another `polity run` of {role} waits on this node for {slot} already",
+                f"another `polity run` of {role} is already waiting on this node for the slot {slot}",
                 is_news=True,
                 hint=SHARED_ROLE_HINT,
             )
@@ -633,7 +644,8 @@ class Waiter:
             raise SlotTaken(
                 f"nothing was started for the slot {slot} of {role}: {self._why}",
                 is_news=True,
-                hint=f"a run for {other} waits on this node now",
+                hint=f"this run was skipped in favour of the later slot {other}, which is now waiting on "
+                "this node",
             )
 
 
@@ -643,9 +655,10 @@ def _is_paused_for_health(seat: SeatState) -> bool:
 
 def _log_candidacy(seats: Seats, seat: SeatState) -> None:
     logger.debug(
-        "%s: stands for it, because it seems open: %s, %s ms of lease left; waiters ahead: %d",
+        "%s: requesting the role, because it appears to be available: %s, %s ms of lease left; waiters "
+        "ahead: %d",
         seat.role,
-        seat.tenure or "no tenure known",
+        seat.tenure or "holder unknown",
         "unknown" if seat.hint is None else seat.hint.lease_ms,
         seats.position.ahead,
     )

@@ -78,7 +78,7 @@ class WorkLock:
                             return held
                         else:  # the lock has moved on, and must be won again
                             attempt = _LockAttempt(awaited=wait.node)
-                on_wait(f"the work may still be on {attempt.awaited or 'another node'}")
+                on_wait(f"the service may still be running on {attempt.awaited or 'another node'}")
             except PolityError as error:
                 on_wait(str(error))
             stop.wait(pause_s)
@@ -132,7 +132,7 @@ class WorkLock:
         """Free a lock whose work was seen to be gone. Raises PolityError."""
         name = held.job.role
         term = held.tenure.term
-        logger.debug("%s: gives term %d back: %s", name, term, reason)
+        logger.debug("%s: releasing term %d: %s", name, term, reason)
         with held.session(QUERY_TIMEOUT_S, Stop()) as session, session.changing_work_locks():
             outcome = session.recall(name, term=term, released=True, reason=reason, deadline=_soon())
             if outcome.verdict is not Verdict.RECALLED:
@@ -165,7 +165,7 @@ class WorkLock:
         """Try to get a new tenure of the lock. A lock that is pinned to this node keeps its tenure."""
         tenure = session.tenure_of(name, deadline=_soon())
         if tenure.is_pinned and tenure.holder == session.node:
-            logger.debug("%s: keeps term %d, because that is pinned to this node", name, tenure.term)
+            logger.debug("%s: keeping term %d, because it is pinned to this node", name, tenure.term)
             return _LockAttempt(tenure)
         if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
             return _LockAttempt()  # the role is back in its pause, which this node has yet to hear
@@ -177,9 +177,9 @@ class WorkLock:
             )
         else:
             return _LockAttempt(awaited=tenure.holder)
-        why = "vacant, or this node's" if tenure.holder in (None, session.node) else "past its lease"
+        why = "vacant or held by this node" if tenure.holder in (None, session.node) else ("expired")
         logger.debug(
-            "%s: has stood for it, because it was %s (%s): %s", name, why, tenure, outcome.verdict.value
+            "%s: requested the lock, because it was %s (%s): %s", name, why, tenure, outcome.verdict.value
         )
         if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
             return _LockAttempt(outcome.tenure)
@@ -206,9 +206,11 @@ class WorkLock:
         )
         current = held.confirm(session, _soon())
         if not held.is_held_in(current):
-            logger.debug("%s: has lost term %d, because a quorum shows %s", name, tenure.term, current)
+            logger.debug("%s: lost term %d, because a quorum reports %s", name, tenure.term, current)
             return None
-        logger.debug("%s: may work under it, because a quorum has its lease, and shows %s", name, current)
+        logger.debug(
+            "%s: acquired the lock, because a quorum recorded its lease and reports %s", name, current
+        )
         return held
 
 
@@ -217,7 +219,9 @@ def free(session: Session, name: str, reason: str) -> None:
     outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
     check_given_back(session, name, outcome)
     if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
-        logger.debug("%s: has freed it, because this node had it without work: %s", name, reason)
+        logger.debug(
+            "%s: released the lock, because this node held it without running the service: %s", name, reason
+        )
         session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
 

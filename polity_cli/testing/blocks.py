@@ -92,7 +92,7 @@ class FakeRun:
                             return held
                         if self.held is not None:
                             raise Busy(
-                                f"the earlier holder of {self.held.job.role} may still be at work",
+                                f"the previous holder of {self.held.job.role} may still be running",
                                 hint="try again later, or wait longer",
                             )
                     except (RoleTaken, NoQuorum) as error:

@@ -47,8 +47,8 @@ def test_another_node_repeats_a_failure_and_each_run_writes_one_report(
             (2, "n2", 0),
         ]
     failed, done = run(n3, "slots", "retried", "-n", "1", code=0)[0].splitlines()
-    assert re.fullmatch(r"5  \S+ \S+  n1  ended with 1 after \d+ s", failed)
-    assert re.fullmatch(r"5  \S+ \S+  n2  attempt 2 ended with 0 after \d+ s", done)
+    assert re.fullmatch(r"5  \S+ \S+  n1  exited with status 1 after \d+ s", failed)
+    assert re.fullmatch(r"5  \S+ \S+  n2  attempt 2 exited with status 0 after \d+ s", done)
 
 
 def test_a_rerun_makes_up_for_a_failure_but_repeats_no_success(nodes: DevCluster) -> None:
@@ -61,14 +61,14 @@ def test_a_rerun_makes_up_for_a_failure_but_repeats_no_success(nodes: DevCluster
     assert [row["attempt"] for row in ask(n3, "slots", "rerun", code=0)["slots"]] == [1, 2, 3]
     out, said = run(n2, *line, "--", "echo", "again", code=0)
     assert out == ""
-    assert re.match(r"polity: nothing was started: attempt 3 for .* on n2 ended with 0", said)
+    assert re.match(r"polity: nothing was started: attempt 3 for .* on n2 exited with status 0", said)
 
 
 def test_a_rerun_leaves_a_running_attempt_and_a_later_slot_alone(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     with running(n1, "busy rerun", "--slot-id", "2", "--", "sh", "-c", "echo; exec sleep 100") as first:
         first.stdout.readline()
-        for slot, why in (("2", "on n1 is running"), ("1", "has gone on to the slot 2")):
+        for slot, why in (("2", "on n1 is running"), ("1", "has already moved on to the slot 2")):
             assert why in run(n2, "run", "busy rerun", "--slot-id", slot, "--rerun", "--", "true", code=3)[1]
 
 
@@ -87,7 +87,7 @@ def test_term_ends_a_line_with_attempts_left(nodes: DevCluster, is_running: bool
     role, work = f"stopped {is_running}", "echo; exec sleep 100" if is_running else "echo; exit 7"
     with running(nodes["n1"], role, "--slot-id", "1", "--retries", "2", "-v", "--", "sh", "-c", work) as line:
         line.stdout.readline()
-        while not is_running and "the next follows in 60 s" not in (said := line.stderr.readline()):
+        while not is_running and "retrying in 60 s" not in (said := line.stderr.readline()):
             assert said
         line.terminate()
         assert end(line)[0] == 143
@@ -110,7 +110,10 @@ def test_an_unfit_node_reports_a_slot_only_if_nobody_starts_it(nodes: DevCluster
     config.write_text(f'[roles.picky]\ncandidate = false\nonly_if = "touch {tmp_path}/asked; false"\n')
     line = ("picky", "--slot-id", "1", *QUIET)
     unfit = (*line, "--config", str(config))
-    assert "n1 is not fit for picky" in run(n1, "run", *unfit, "--wait-for", "0.1", "--", "true", code=0)[1]
+    assert (
+        "n1 is not eligible to hold picky"
+        in run(n1, "run", *unfit, "--wait-for", "0.1", "--", "true", code=0)[1]
+    )
     (tmp_path / "asked").unlink()
     with running(n1, *unfit, "--", "true") as waiting:
         wait_for((tmp_path / "asked").exists, 30, "only_if to run")
@@ -138,8 +141,8 @@ def test_a_slot_that_is_too_old_is_refused_and_stays_free(nodes: DevCluster) -> 
         ("--slot @daily --retries 1 --no-take-over", "exclude each other"),
         ("--slot-id 7 --start-within 1h", "--start-within needs --slot"),
         ("--slot @daily --start-within 0", "above 0"),
-        ("--slot-id monday --retries 1", "end with a digit"),
-        ("--slot-id 7+try2 --rerun", "without +try"),
+        ("--slot-id monday --retries 1", "ends with a digit"),
+        ("--slot-id 7+try2 --rerun", "does not contain +try"),
         (f"--slot-id {'1' * 27} --retries 1", "up to 26 characters"),
     ],
 )

@@ -15,11 +15,11 @@ def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCl
     run(n1, "run", "nightly", "--slot-id", "9", "--", "false", code=1)
     failed = ask(n3, "slots", "nightly", code=3)
     assert failed["outcome"] == "bad"
-    assert failed["error"].startswith("the slot 9 of nightly ended with 1")
+    assert failed["error"].startswith("the slot 9 of nightly exited with status 1")
     run(n2, "run", "nightly", "--slot-id", "10", "--", "true", code=0)
     first, last = run(n3, "slots", "nightly", code=0)[0].splitlines()
-    assert re.fullmatch(r"9   \S+ \S+  n1  ended with 1 after \d+ s", first)
-    assert re.fullmatch(r"10  \S+ \S+  n2  ended with 0 after \d+ s", last)
+    assert re.fullmatch(r"9   \S+ \S+  n1  exited with status 1 after \d+ s", first)
+    assert re.fullmatch(r"10  \S+ \S+  n2  exited with status 0 after \d+ s", last)
     assert [row["slot"] for row in ask(n3, "slots", "nightly", "-n", "1", code=0)["slots"]] == ["10"]
 
 

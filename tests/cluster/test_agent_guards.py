@@ -138,7 +138,7 @@ def test_a_short_lease_outlasts_a_new_key_and_a_reload(cluster):
         assert run.poll() is None
         for each in nodes.nodes:
             os.kill(each.voter_pid, signal.SIGHUP)
-        logged(node, "is in force")
+        logged(node, "configuration was reloaded")
         time.sleep(3)
         assert run.poll() is None
         answer = ask(nodes["n2"], "who", "web")

@@ -88,7 +88,7 @@ def finish(holder):
 
 
 def restart_agent(node, number):
-    words = "is in force" if number == signal.SIGHUP else "voting as"
+    words = "configuration was reloaded" if number == signal.SIGHUP else "voting as"
     starts = node.voter_log.read_text().count(words)
     os.kill(node.voter_pid, number)
     if number != signal.SIGHUP:
@@ -164,7 +164,7 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, sta
         wait_for(lambda: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
         successor = stack.enter_context(running(n2, role, "--", "true"))
         said = ""
-        while "once the earlier one" not in said:
+        while "once the previous one" not in said:
             line = successor.stderr.readline()
             assert line, f"the successor has ended with {successor.wait()} before any wait: {said}"
             said += line

@@ -131,7 +131,7 @@ def test_a_running_command_survives_a_full_disk(small: Small, tmp_path: Path) ->
         code, _, err = end(run)
     assert code == 128 + signal.SIGKILL
     assert f"the report {report} cannot be written: {FULL}" in err
-    assert "no quorum confirms" not in err, "its own voter is not asked for that"
+    assert "cannot confirm that" not in err, "its own voter is not asked for that"
     last_alive(started)
     assert ask(n2, "who", "work").code == VACANT
 

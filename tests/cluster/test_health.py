@@ -34,7 +34,7 @@ def test_a_service_that_is_sick_everywhere_slows_down_and_comes_back(cluster, tm
                 children.spawn(argv, env=nodes[name].env, stdout=log, stderr=log)
             wait_for(lambda n=ahead: well.exists() and len(waiting(nodes["n1"], "web")) == n, 60, name)
         sick.touch()
-        wait_for(lambda: "its last runs were unhealthy" in output(), 60, "a pause", seen=output)
+        wait_for(lambda: "it has repeatedly become unhealthy" in output(), 60, "a pause", seen=output)
         wait_for(lambda: output().count("exit 123") >= 3, 60, "all to fail", seen=output)
         well.unlink()
         sick.unlink()
@@ -52,7 +52,7 @@ def test_the_slots_of_a_job_that_hangs_and_of_one_that_is_stopped(cluster, tmp_p
     node = founded(cluster(3, voters="agent"))["n1"]
     with running(node, "job", "--slot-id", "1", "--max-runtime", "0.2", "--", "sleep", "600") as run:
         code, _, said = end(run)
-    assert (code, "job has run for its --max-runtime of 0.2 s" in said) == (124, True), said
+    assert (code, "job has reached its --max-runtime of 0.2 s" in said) == (124, True), said
     with running(node, "job", "--slot-id", "2", "--", "sh", "-c", f"touch {tmp_path}/up; sleep 600") as run:
         wait_for((tmp_path / "up").exists, 60, "the job to start")
         run.terminate()

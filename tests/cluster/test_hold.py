@@ -96,7 +96,7 @@ def test_an_exception_of_the_block_outranks_the_loss_and_fails_its_slot(nodes, p
 
     with pytest.raises(KeyError):
         fail()
-    assert "ended with 1" in nodes["n2"].polity("slots", role).stdout
+    assert "exited with status 1" in nodes["n2"].polity("slots", role).stdout
     with pytest.raises(SlotTaken):
         polities[1].hold(role, slot="7").acquire()
 

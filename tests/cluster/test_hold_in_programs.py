@@ -77,7 +77,7 @@ def test_the_limit_also_ends_the_wait_for_a_recalled_block(polities, role, wait)
     old = polities[0].hold(role, lease_s=3600).acquire()
     polities[1].run_recall_election(role).result()
     for polity in polities[1:]:  # the first must not give the role back as if the block had ended
-        with pytest.raises(Busy, match="may still be at work"):
+        with pytest.raises(Busy, match=r"previous holder .* may still be running"):
             polity.hold(role, wait=wait).acquire()
     assert polities[2].query_role(role) is None
     old.release()
@@ -361,7 +361,7 @@ def test_the_lease_protects_a_living_holder_that_is_taken_for_frozen(polities, r
             pool.submit(polities[0].hold(role, wait=False).acquire).result()
         assert polities[1].tenure(role).term == held.term
         polities[1].run_recall_election(role).result()
-        with pytest.raises(Busy, match="may still be at work"):
+        with pytest.raises(Busy, match=r"previous holder .* may still be running"):
             pool.submit(polities[0].hold(role, wait=False).acquire).result()
     held.release()
 

@@ -144,7 +144,7 @@ def test_one_node_runs_the_command_and_others_exit_or_wait(shared: DevCluster, t
             assert end(other)[0] == 75
         with running(n1, "single", "--", "true") as twin:
             code, _, err = end(twin)
-        assert (code, "another `polity run` of single is under way on n1" in err) == (NO, True)
+        assert (code, "another `polity run` of single is already running on n1" in err) == (NO, True)
         with running(n2, "single", "--wait", "--check", "0.5", "--", "/bin/sh", "-c", "echo mine") as waiting:
             assert waiting.stderr is not None
             assert waiting.stderr.readline() == "polity: standing by for single: n1 holds single (term 1)\n"
@@ -226,7 +226,7 @@ def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
         pid_in(tmp_path / "started")
         with running(n1, "local", *other, "--", "true") as twin:
             code, _, err = end(twin)
-        assert (code, "another `polity run` of local is under way on n1" in err) == (NO, True)
+        assert (code, "another `polity run` of local is already running on n1" in err) == (NO, True)
         assert first.poll() is None
 
 
@@ -270,7 +270,7 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
         assert ask(n3, *words.split()).code == OK
         code, _, err = end(other)
         assert (code, end(run)[0]) == (OK, LOST), err
-    assert "the command starts once the earlier one on n1 has ended" in err
+    assert "the command starts once the previous one on n1 has stopped" in err
     started = start_in(second)
     # The first command ignores TERM, so it lives for three seconds. The second does not wait for the lease.
     assert started[0] == term
@@ -328,10 +328,10 @@ def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_pat
             os.kill(pid, signal.SIGKILL)
         _, _, err = end(run)
     assert (
-        f"cannot pass SIGTERM on, because the command runs as another user. To end it: `sudo kill -- -{pid}`"
-        in err
+        f"cannot forward SIGTERM, because the command runs as another user. "
+        f"To stop it, run `sudo kill -- -{pid}`" in err
     )
-    assert re.search(rf"cannot end .*sh \(process {pid}, user root\).* may then start its command", err), err
+    assert re.search(rf"cannot kill .*sh \(process {pid}, user root\).* running on two nodes", err), err
 
 
 def test_other_nodes_wait_for_processes_that_could_not_be_ended(
@@ -344,10 +344,10 @@ def test_other_nodes_wait_for_processes_that_could_not_be_ended(
     with running(n1, *line, user=AS_NOBODY) as run:
         code, _, err = end(run)
     try:
-        assert (code, "cannot end sleep (process" in err) == (OK, True), err
+        assert (code, "cannot kill sleep (process" in err) == (OK, True), err
         with running(n2, "job", "--", "true") as other:
             code, _, err = end(other)
-        assert (code, "once the earlier one on n1 has ended" in err) == (OK, True)
+        assert (code, "once the previous one on n1 has stopped" in err) == (OK, True)
     finally:
         os.kill(pid_in(left), signal.SIGKILL)
 
@@ -368,7 +368,10 @@ def test_the_next_run_of_a_user_waits_for_processes_of_root_that_a_killed_run_ma
             run.kill()
             with running(n1, "job", *TIGHT, "--", *starts(second), user=AS_NOBODY) as other:
                 code, _, err = end(other)
-            assert (code, "the command starts once the earlier one on n1 has ended" in err) == (OK, True), err
+            assert (code, "the command starts once the previous one on n1 has stopped" in err) == (
+                OK,
+                True,
+            ), err
         finally:
             os.kill(pid, signal.SIGKILL)
 
@@ -385,7 +388,7 @@ def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
         with running(n2, "job", *TIGHT, "--", *starts(second)) as other:
             code, _, err = end(other)
             assert code == OK
-            assert re.search("the earlier one on n1 has ended, in [1-7] s at most", err), err
+            assert re.search("the previous one on n1 has stopped, in [1-7] s at most", err), err
         assert end(run)[0] == LOST
     assert start_in(second)[1] > last_alive(first)
 
@@ -457,7 +460,7 @@ def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
             assert other.stderr is not None
             other.stderr.readline()
             assert ask(n3, "transfer", "unused", "--to", "n2").code == OK
-            assert "the command starts once the earlier one on n1 has ended" in other.stderr.readline()
+            assert "the command starts once the previous one on n1 has stopped" in other.stderr.readline()
             assert ask(n3, "recall", "unused").code == OK
             # n2 wins again. The previous holder is n2 itself, which has started nothing.
             code, _, err = end(other)
@@ -495,11 +498,11 @@ def test_without_a_quorum_the_command_ends(nodes: DevCluster, tmp_path: Path) ->
         n2.kill()
         n3.kill()
         assert run.stderr is not None
-        assert "no quorum confirms that n1 still holds job" in run.stderr.readline()
+        assert "cannot confirm that n1 still holds job" in run.stderr.readline()
         code, _, err = end(run)
         assert code == LOST
         assert "n1 has lost job (term 1): no quorum has confirmed it for 3 s" in err
-        assert "job (term 1) is not given back yet: no quorum for job" in err
+        assert "could not release job (term 1): no quorum for job" in err
     assert not is_running(pid_in(started))
     assert ask(n1, "who", "job", "--cached").data["holder"] == "n1", "without a quorum the role cannot change"
 
@@ -516,7 +519,7 @@ def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
         n2.kill()
         n3.kill()
         code, _, err = end(run)
-    assert (code, "is not given back yet" in err) == (LOST, True), err
+    assert (code, "could not release" in err) == (LOST, True), err
     with running(n1, "job", "--timeout", "3", "--", "true") as next_run:
         code, _, err = end(next_run)
     assert code in (NO_QUORUM, UNKNOWN), err
@@ -590,7 +593,7 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevClu
         (tmp_path / "over").touch()
         read_until(master, b"still giving job back; Ctrl-C leaves that to the voter on n1")
         run.send_signal(signal.SIGTERM)
-        read_until(master, b"job (term 1) is not given back yet")
+        read_until(master, b"could not release job (term 1)")
         assert run.wait(10) == 5
 
 
@@ -661,7 +664,7 @@ def test_impossible_time_limits_are_refused(shared_cluster: ClusterFactory) -> N
     with running(nodes["n1"], "job", "--check", "5", "--grace", "6", "--", "true") as run:
         code, _, err = end(run)
     assert code == USAGE
-    assert "leaves no room for a confirmation every 5 s" in err
+    assert "is too short for a check interval of 5 s" in err
     with running(nodes["n1"], "job") as run:
         assert end(run)[0] == USAGE
 
@@ -696,7 +699,7 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     ):
         with running(node, "job", "--wait", "--slot-id", slot, "--", "true") as run:
             ended, _, err = end(run)
-        is_told = any(words in err for words in ("has already used the slot", "began first"))
+        is_told = any(words in err for words in ("has already used the slot", "started first"))
         assert (ended, is_told) == (code, code == NO), (slot, err)
     started, report = tmp_path / "started", tmp_path / "report"
     with running(
@@ -716,7 +719,7 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     for slot, code in (("2027-W1", NO), ("2027-W2", OK)):
         with running(n1, "job", "--slot-id", slot, "--report", str(report), "--", "true") as run:
             ended, _, err = end(run)
-        assert (ended, "the slot 2027-W1 of job is lost: its command was cut off" in err) == (
+        assert (ended, "the slot 2027-W1 of job was not completed: its command was interrupted" in err) == (
             code,
             code == NO,
         )

@@ -49,7 +49,7 @@ def gives_back(run: subprocess.Popen[str], role: str, witness: DevNode) -> None:
     run.terminate()
     code, _, err = end(run)
     assert code == 128 + signal.SIGTERM, err
-    assert "not given back" not in err
+    assert "could not release" not in err
     assert '"holder":null' in witness.polity("who", role, "--json").stdout.replace(" ", "")
 
 

@@ -50,7 +50,7 @@ def test_a_nightly_job_runs_the_night_after_its_node_died(cluster, tmp_path, vot
     lost, ran = ask(n2, "slots", "backup").data["slots"]
     assert (lost["slot"], lost["node"], lost["exit_code"]) == ("2026-11-24", "n1", None)
     assert (ran["slot"], ran["exit_code"]) == ("2026-11-25", 0)
-    assert "cut off" in n2.polity("slots", "backup").stdout.splitlines()[0]
+    assert "was interrupted" in n2.polity("slots", "backup").stdout.splitlines()[0]
 
 
 @pytest.mark.slow

@@ -42,7 +42,11 @@ def check_units(host: Host) -> None:
         assert "network-online.target" in host.property("serf", relation).split()
 
     host.do("systemctl reload polity")
-    wait_for(lambda: "is in force" in host.do("journalctl --unit polity"), 30, "the agent to log the reload")
+    wait_for(
+        lambda: "configuration was reloaded" in host.do("journalctl --unit polity"),
+        30,
+        "the agent to log the reload",
+    )
 
 
 def check_log_filter(host: Host) -> None:

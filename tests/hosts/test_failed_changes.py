@@ -53,7 +53,7 @@ def error_of(host, words):
 def test_a_server_that_dies_after_a_second_is_an_error_each_time(site, db1, name):
     install(site, f"{name}.service", DIES)
     assert f"does not start on db1: {name}.service" in error_of(db1, f"service add {name}")
-    wait_for(lambda: "so the next one starts in" in db1.log(), 60, "a delay between the starts")
+    wait_for(lambda: "so the next start is delayed" in db1.log(), 60, "a delay between the starts")
     error_of(db1, f"service add {name}")
 
 

@@ -91,7 +91,7 @@ def test_a_cut_that_heals(site: Site, witness: Witness, keep_carrier: bool) -> N
 def test_a_reboot(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         holder.do("systemctl start shutdown.target")
-        assert "not given back" not in holder.log()
+        assert "could not release" not in holder.log()
         site.pull_plug(holder)
 
 

@@ -30,7 +30,9 @@ def test_a_copy_never_acts_as_its_original_and_one_command_makes_it_a_node(new_s
     wait_for(lambda: db3.run("serf members").returncode == 0, 60, "the copy's Serf")
     assert "is a copy of db2" in db3.run("polity elect a").stderr
     db3.do("systemctl start --no-block polity")
-    wait_for(lambda: "lacks Serf's address" in db3.log(), 60, "the agent to hold back", seen=db3.log)
+    wait_for(
+        lambda: "not configured on this machine" in db3.log(), 60, "the agent to hold back", seen=db3.log
+    )
     db3.do("systemctl stop polity; ip address add 10.0.0.2/32 dev lo; systemctl start --no-block polity")
     wait_for(lambda: "is a copy of db2" in db3.log(), 60, "the agent to refuse", seen=db3.log)
     db3.do("systemctl stop polity; ip address del 10.0.0.2/32 dev lo")

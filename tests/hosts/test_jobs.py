@@ -282,7 +282,9 @@ def test_retries_a_full_disk_and_agents_of_another_user(site_of) -> None:
     at = f"--at '{(time.gmtime().tm_min + 1) % 60} * * * *' --retries 2 --retry-delay 1"
     for host in (db1, db2):
         host.do(f"polity job add flaky {at} -- sh -c 'echo $POLITY_ATTEMPT; test $POLITY_ATTEMPT -ge 3'")
-    wait_for(lambda: "ended with 0" in db3.run("sleep 2; polity job logs flaky").stdout, 120, "a success")
+    wait_for(
+        lambda: "exited with status 0" in db3.run("sleep 2; polity job logs flaky").stdout, 120, "a success"
+    )
     assert [it["output"] for it in answer(db3, "job logs", "flaky")["attempts"]] == ["1\n", "2\n", "3\n"]
     db1.do("mount -t tmpfs -o size=4k tmpfs /var/log/polity-jobs; echo >/var/log/polity-jobs/full")
     assert "No space left" in db1.do("polity job run flaky")

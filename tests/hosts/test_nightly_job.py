@@ -44,7 +44,7 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     wait_for(lambda: "is running" in db1.run(check).stdout, 30, "the returned node to report the job")
 
     site.pull_plug(worker)
-    wait_for(lambda: "was cut off" in db1.run(check).stdout, 60, "the job to count as cut off")
+    wait_for(lambda: "was interrupted" in db1.run(check).stdout, 60, "the job to count as cut off")
     (site.shared / "may-end").touch()
     assert "timer" not in db1.do(listing), "it has started with the boot"
     assert started.read_text().split() == [worker.name]

@@ -228,7 +228,7 @@ def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None
     first, second, third = site.hosts
     first.do("touch /run/broken")
     assert "does not start" in str(answer(first, add)["error"])
-    wait_for(lambda: "so the next one starts in" in first.log(), 30, "the starts to slow down")
+    wait_for(lambda: "so the next start is delayed" in first.log(), 30, "the starts to slow down")
     second.do(f"polity {add}")
     assert running(site, unit) is second
     assert f"POLITY_ROLE={role}\0" in second.do(f"cat /proc/{second.property(unit, 'MainPID')}/environ")

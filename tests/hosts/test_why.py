@@ -83,15 +83,15 @@ def test_a_reload_turns_on_the_log_of_decisions_which_has_no_secret(site):
 
     db1.do("touch /run/sick")
     assert running(site, "web", not_on=db1) is db2
-    wait_for_line(db1, "web: gives term 1 back: unhealthy: the check ended with 1; the work has ended")
-    wait_for_line(db2, "web: stands for it, because it seems open")
-    wait_for_line(db2, "because the last holder gave the role back after its work had ended")
-    wait_for_line(db2, "polity:work:web: may work under it")
+    wait_for_line(db1, "web: releasing term 1: unhealthy: the check ended with 1; the work has stopped")
+    wait_for_line(db2, "web: requesting the role, because it appears to be available")
+    wait_for_line(db2, "because the previous holder stopped and released the role")
+    wait_for_line(db2, "polity:work:web: acquired the lock")
     wait_for_line(db2, "term 3 db2")
     wait_for_line(db2, "polity agent: vote on")
     wait_for_line(db1, "webhook: web (term")
     run = db2.do(f"POLITY_LOG_LEVEL=debug polity run once -- true {SECRETS['an argument of a command']} 2>&1")
-    assert "once: has won term 1" in run
+    assert "once: won term 1" in run
     wait_for(lambda: any("heartbeat" in host.log() for host in configs), 90, "a heartbeat to fail")
     logs = db1.log() + db2.log() + run
     assert SECRETS["the RPC token"] in db1.read("/etc/polity/rpc-token")

@@ -45,7 +45,7 @@ ONLY_COMMANDS = {
     "voter/identity.py:hint": "the options of `polity join`",
     "wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",
-    "…the command for … began first": "reworded in the sentence that it ends",
+    "…the command for … started first": "reworded in the sentence that it ends",
     "…its command …": "reworded in the sentence that it ends",
 }
 """Files, functions and (after `…`) texts that the library imports, with the reason why they may stay."""
@@ -113,7 +113,7 @@ def test_no_text_that_can_reach_a_program_speaks_of_commands(all_texts):
 @pytest.mark.slow
 def test_each_phrase_is_in_use(all_texts):
     source = "\n".join(text for _, _, text in all_texts)
-    assert [it for it in PHRASES if it.removeprefix("is lost: ") not in source] == []
+    assert [it for it in PHRASES if it.removeprefix("was not completed: ") not in source] == []
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
     error = PolityError("too slow", hint="first " + WAIT_LONGER + ", then " + WAIT_LONGER)
     hint = pickle.loads(pickle.dumps(error)).hint
     assert hint == "first wait longer with --timeout, then wait longer with --timeout"
-    assert reworded(hint) == "first give a longer timeout_s, then give a longer timeout_s"
+    assert reworded(hint) == "first increase timeout_s, then increase timeout_s"
 
 
 def test_a_role_that_looks_like_an_option_keeps_its_name():

@@ -57,7 +57,9 @@ def wait_until_gone(pids: list[str]) -> None:
 def test_only_failures_in_a_row_stop_the_command(caplog, tmp_path: Path) -> None:
     ended = run(make_runner(tmp_path, *SLEEP, health=quick(counted(tmp_path, 1, 2, 4, 5, 6, 7))))
     assert ended == Ended(TERM, unhealthy="the check ended with 1: run 6")
-    warning = "job has failed a health check, and is stopped if 3 fail in a row: the check ended with 1"
+    warning = (
+        "job failed a health check, and will be stopped after 3 failures in a row: the check ended with 1"
+    )
     assert [text for text in caplog.messages if "health" in text] == [
         f"{warning}: run 1",
         "job passes its health check again",

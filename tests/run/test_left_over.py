@@ -70,7 +70,7 @@ def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path,
         lock.close()
     give_back(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)))
     assert {role for role, _, _ in run_locks.orphans(*place)} == {"silent", "quiet"}
-    assert caplog.messages == ["gave held back, which an earlier run on n1 had left held"]
+    assert caplog.messages == ["released held, which was left held by an earlier process on n1"]
 
 
 def test_no_new_run_begins_while_the_earlier_one_may_hold_the_role(lock):

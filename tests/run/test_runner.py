@@ -122,7 +122,7 @@ def test_without_an_agent_the_command_ends_when_its_grace_is_over(caplog, tmp_pa
     assert boottime_s() - began_s >= 3.5
     assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 3 s")
     assert [text.partition(":")[0] for text in caplog.messages] == [
-        "no quorum confirms that n1 still holds job",
+        "cannot confirm that n1 still holds job",
         "n1 has lost job (term 7)",
     ]
 

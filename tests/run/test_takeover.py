@@ -259,7 +259,7 @@ def test_the_wait_has_its_limit_and_the_place_is_left(cluster):
 
 def test_a_limit_that_ends_behind_other_waiters_says_so(cluster):
     take_place(cluster, "n2")
-    with pytest.raises(Busy, match="other runs wait for job"):
+    with pytest.raises(Busy, match="ahead in the queue for job"):
         acquire(cluster, WAITER._replace(wait_for_s=0.5))
 
 
@@ -294,7 +294,7 @@ def test_an_idle_waiter_asks_little(cluster):
 
 def test_a_node_that_is_not_fit_neither_runs_nor_queues(cluster, tmp_path):
     table = {"only_if": ("test", "-e", str(tmp_path / "fit"))}
-    with pytest.raises(NotFit, match="n1 is not fit for job: only_if ended with 1"):
+    with pytest.raises(NotFit, match="n1 is not eligible to hold job: only_if ended with 1"):
         acquire(cluster, NIGHTLY, **table)
     cluster.at(12.0, (tmp_path / "fit").touch)
     assert 12.0 < acquire(cluster, WAITER, **table).confirmed_s < 17.5

@@ -48,7 +48,10 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
     fail(first, why, has_role=True)  # it has won its role meanwhile
     with pytest.raises(SlotTaken, match="for the slot 2026-12-21T03:00Z of job: no Serf agent") as caught:
         fail(first, why)
-    assert caught.value.hint == "a run for 2026-12-21T04:00Z waits on this node now"
+    assert (
+        caught.value.hint == "this run was skipped in favour of the later slot 2026-12-21T04:00Z, "
+        "which is now waiting on this node"
+    )
     fail(last, why)
 
 
@@ -58,6 +61,6 @@ def test_a_second_run_for_the_same_slot_on_one_node_says_that_it_gives_way(tmp_p
     job = Job("job", ("true",), Bounds(0.1), "2026-12-21T03:00Z", line="0 * * * *", wait=True)
     first, second = (Waiter(job, Client(settings), Frontend()) for _ in range(2))
     fail(first, why := SerfUnreachable("no Serf agent answers"))
-    with pytest.raises(SlotTaken, match="waits on this node") as caught:
+    with pytest.raises(SlotTaken, match="already waiting on this node") as caught:
         fail(second, why)
     assert caught.value.is_news

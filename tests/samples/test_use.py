@@ -125,7 +125,7 @@ def test_the_agent_unit_is_active_when_it_votes_and_stops_cleanly(site: Site) ->
     # Without Serf the agent lets the boot go on. Masking keeps the unit's Wants= from starting Serf.
     with without_cron(site["db1"]):
         site["db1"].do(f"systemctl mask --now serf; {start}")
-        assert "serf is away" in site["db1"].property("polity", "StatusText")
+        assert "the Serf agent is unreachable" in site["db1"].property("polity", "StatusText")
         site["db1"].do("systemctl unmask serf; systemctl start serf")
     wait_for(lambda: "voting" in site["db1"].property("polity", "StatusText"), 20, "the agent to vote")
     for host in site.hosts[1:]:
@@ -217,7 +217,7 @@ def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: S
         second.do("systemctl start shutdown.target")
         states = [second.property(unit, "ActiveState") for unit in ("serf", "polity", "web")]
         assert states == ["inactive"] * 3, states
-        assert "not given back" not in second.log()
+        assert "could not release" not in second.log()
         wait_for(moved, 20, "another node to run it while one is shut down", seen=seen)
         second.do("systemctl stop shutdown.target; systemctl start serf polity web")
     assert all(host.property("web", "NRestarts") == "0" for host in agents.hosts), seen()

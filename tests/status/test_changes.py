@@ -188,7 +188,7 @@ def test_a_command_whose_lease_is_over_is_cut_off_although_no_tenure_has_changed
     assert (update(cluster, found), fates(found)) == ([], [("1", "is running")])
     cluster.sleep(6)
     update(cluster, found)
-    assert (update(cluster, found), fates(found)) == ([], [("1", "was cut off: the lease of n2 is over")])
+    assert (update(cluster, found), fates(found)) == ([], [("1", "was interrupted: the lease of n2 is over")])
 
 
 @pytest.mark.parametrize("away", [(), ("n1",)], ids=["in the ledger", "from the voters"])
@@ -201,7 +201,7 @@ def test_a_slot_stays_known_behind_many_tenures_without_a_slot(cluster, away):
         for _ in range(20):
             job.fill("n2", -800).empty(-800, "the command ended with 1")
         asked = update(cluster, found)
-        assert fates(found) == [("1", "ended with 0 after 5 s")]
+        assert fates(found) == [("1", "exited with status 0 after 5 s")]
     assert asked == []
 
 

@@ -158,7 +158,11 @@ def test_a_service_works_while_one_of_its_seats_does():
             "db1 holds web (term 1), but no command runs",
             "--holder db1 --term 1",
         ),
-        (job(code=7), "backup, in the slot 2026-11-24T03:00Z on db2, ended with 7 after 60 s", "--rerun"),
+        (
+            job(code=7),
+            "backup, in the slot 2026-11-24T03:00Z on db2, exited with status 7 after 60 s",
+            "--rerun",
+        ),
         (job(slot=YESTERDAY), "backup has missed the slot 2026-11-24T03:00Z of '0 3 * * *'", "cron"),
         (job(code=7, role="a; reboot"), "a; reboot, in the slot", "`polity slots 'a; reboot'`"),
     ],

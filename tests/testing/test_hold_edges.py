@@ -162,6 +162,6 @@ def test_a_short_wait_still_gets_a_free_role_from_slow_hooks(polity, monkeypatch
 def test_the_limit_also_ends_the_wait_for_a_recalled_block(nodes, polity):
     old = polity.hold("job").acquire()
     nodes.revoke("job")
-    with pytest.raises(Busy, match="may still be at work"):
+    with pytest.raises(Busy, match=r"previous holder .* may still be running"):
         nodes.connect("n2").hold("job", wait=False).acquire()
     old.release()

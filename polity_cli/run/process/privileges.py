@@ -29,7 +29,7 @@ def renounce(program: str) -> None:
     if _gains_privileges(shutil.which(program) or os.devnull):
         raise BadInput(
             f"{program} gains privileges when it is started, which --no-new-privileges forbids",
-            hint="leave the option out, or have root run polity, as in `sudo polity run ...`",
+            hint="omit that option, or run polity as root: `sudo polity run ...`",
         )
     prctl = ctypes.CDLL(None).prctl
     prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)

@@ -362,8 +362,8 @@ def _pause_s(waited_s: float, search_s: float) -> float:
 def cannot_end(pids: Iterable[int]) -> str:
     """Return the message about processes of the command that could not be killed."""
     return (
-        f"cannot end {processes.describe(pids)}. Another node that takes the role waits no longer than "
-        "--grace and --kill-grace, and may then start its command while this still runs"
+        f"cannot kill {processes.describe(pids)}. The next holder waits only for --grace plus --kill-grace, "
+        "so the command may end up running on two nodes at once"
     )
 
 

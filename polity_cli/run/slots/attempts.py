@@ -34,5 +34,6 @@ def check_id_for_attempts(slot_id: str, option: str) -> None:
     if not slot_id[-1].isdigit() or len(slot_id) > room or attempt > 1:
         raise BadInput(
             f"the ID {slot_id} does not work with {option}",
-            hint=f"give up to {room} characters without +try, and end with a digit: 2026-11-24, build-7",
+            hint=f"use an ID of up to {room} characters that ends with a digit and does not contain +try, "
+            "for example 2026-11-24 or build-7",
         )

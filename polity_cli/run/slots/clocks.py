@@ -28,9 +28,9 @@ def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Un
     if is_tie and _follows(job, used):
         return None
     return Unfit(
-        f"nothing was started for the slot {job.plain_slot} of {job.role}: by the voters' clocks it is only "
-        f"{utc(int(max(behind)))}",
-        hint=f"correct the clock of {session.node}; `timedatectl` shows it",
+        f"nothing was started for the slot {job.plain_slot} of {job.role}: this node's clock appears to be "
+        f"ahead, because the time on the voters is only {utc(int(max(behind)))}",
+        hint=f"correct the clock of {session.node}; check it with `timedatectl`",
     )
 
 

@@ -122,7 +122,7 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
         fixed = _UNTIL_SUNDAY.sub(r"\1-7", days)
         found.append(
-            f"Debian's cron never fires on the days of a range that ends in Sunday: write {fixed} for {days}"
+            f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"
         )
     if os.environ.get("CRON_TZ") and _is_due_by_system_alone(line, now or datetime.now(UTC)):
         found.append(
@@ -201,9 +201,11 @@ def schedule_of(line: str) -> str:
     """Return the five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
     fields = _NICKNAMES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":
-        raise BadInput("@reboot names no time, so it has no slots", hint=_HINT)
+        raise BadInput("@reboot is not supported, because it does not specify a time", hint=_HINT)
     if line.strip().startswith("@") and len(fields) == 1:
-        raise BadInput(f"{line!r} is not a cron schedule", hint=f"one of {', '.join(_NICKNAMES)}")
+        raise BadInput(
+            f"{line!r} is not a cron schedule", hint=f"use five fields, or one of {', '.join(_NICKNAMES)}"
+        )
     if len(fields) != len(_FIELDS):
         raise BadInput(
             f"{line!r} is not a cron schedule: it has {len(fields)} fields instead of {len(_FIELDS)}",
@@ -230,9 +232,9 @@ def _never_runs(line: str) -> BadInput:
 
 def _field_hint(field: str) -> str:
     if "~" in field:
-        return "slots need times that are the same on all nodes, not random ones"
+        return "random times are not supported, because the schedule must be the same on all nodes"
     if re.fullmatch(r"\w+-\w+(/\d+)?", field):
-        return "a range starts with its lower end; write a range that wraps around as two: 22-23,0-2"
+        return "a range must be ascending; split one that wraps around, for example 22-23,0-2"
     if re.search(r"[A-Za-z]{4}", field):
         return "names of days and months have three letters: mon, jan"
     return _HINT

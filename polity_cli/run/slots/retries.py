@@ -283,7 +283,7 @@ class Attempts:
         if not has_failed(latest):
             if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _POLL_S  # a voter that has the reason may answer the next time
-            why = "it is not retried, because it is not certain that it failed"
+            why = "it will not be retried, because it may have succeeded"
             raise self._last_word(latest, why, is_told=False)
         if latest.attempt > job.retries:
             raise self._last_word(latest, "", is_told=True)
@@ -293,9 +293,7 @@ class Attempts:
             # The node of the failure sees that at once too. Later, that node may be gone.
             raise self._last_word(latest, "it is too late for another attempt", is_told=is_new)
         if is_new:
-            self._frontend.report(
-                f"{described(job.role, latest)}; the next follows in {job.retry_delay_s:g} s"
-            )
+            self._frontend.report(f"{described(job.role, latest)}; retrying in {job.retry_delay_s:g} s")
         handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if has_agent else _HOOKS_HANDICAP_S)
         return max(0.0, job.retry_delay_s + handicap_s - ended_ago_s)
 
@@ -414,7 +412,11 @@ class Attempts:
     def _why_over(self) -> str:
         """Say why the slot can have no further attempt, by the register; "" if it can."""
         current = split_attempt(self.progress.tenure.slot)[0]
-        return "" if current == self._job.slot else f"{self._job.role} has gone on to the slot {current}"
+        return (
+            ""
+            if current == self._job.slot
+            else (f"{self._job.role} has already moved on to the slot {current}")
+        )
 
     def _hint(self) -> str:
-        return f"`polity slots {shell_word(self._job.role)}` shows what has run, and what still runs"
+        return f"run `polity slots {shell_word(self._job.role)}` to see past and current runs"

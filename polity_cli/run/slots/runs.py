@@ -31,7 +31,8 @@ from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, utc
 
 SHARED_ROLE_HINT = Hint(
-    "a role runs one command for each slot: give this job a role of its own, or a later minute and --wait",
+    "a role runs only one command per scheduled time: give this job a role of its own, or schedule it a "
+    "minute later with --wait",
     for_library="a role uses each slot once: give this work a role of its own",
 )
 _TENURES_PER_SLOT = 4
@@ -53,7 +54,7 @@ def slot_paused(job: Job) -> SlotPaused:
     return SlotPaused(
         f"nothing was started for the slot {job.plain_slot}: {job.role} is paused",
         is_news=job.is_rerun,
-        hint="`polity status` shows since when, and why",
+        hint="run `polity status` to see when and why it was paused",
     )
 
 
@@ -98,13 +99,13 @@ class SlotRun(NamedTuple):
             case SlotOutcome.RUNNING:
                 return "is running"
             case SlotOutcome.ENDED:
-                return f"ended with {self.exit_code}{self._duration}"
+                return f"exited with status {self.exit_code}{self._duration}"
             case SlotOutcome.CUT_OFF:
-                return f"was cut off{self._duration}{why}"
+                return f"was interrupted{self._duration}{why}"
             case SlotOutcome.PAUSED:
                 return f"was paused{why}"
             case SlotOutcome.UNKNOWN:
-                return "was used; the voters no longer know how it ended"
+                return "was started, but its result is no longer recorded"
             case SlotOutcome.MISSED:
                 return f"was missed{why}"
 
@@ -277,10 +278,10 @@ def is_too_old(job: Job) -> bool:
 
 def too_old(job: Job) -> SlotTaken:
     return SlotTaken(
-        f"nothing was started for the slot {job.plain_slot} of {job.role}: its time was "
+        f"nothing was started for the slot {job.plain_slot} of {job.role}: it was due "
         f"{age_s(job.plain_slot):.0f} s ago, and --start-within is {job.start_within_s:.10g} s",
         is_news=True,
-        hint="to run it all the same, type the line once by hand, with --rerun",
+        hint="to run it anyway, repeat the command manually with --rerun",
     )
 
 
@@ -292,7 +293,7 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     reaches_back = bool(runs) and is_after(slot, runs[-1].slot)
     later = [run.slot for run in runs if is_after(run.slot, slot)]
     if reaches_back and later:
-        return f"the command for {later[-1]} began first"
+        return f"the command for {later[-1]} started first"
     return ""
 
 
@@ -390,27 +391,27 @@ def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     if not why:
         return None
     hint = Hint(
-        "to run it again, type the line once by hand, with --rerun",
+        "to run it again, repeat the command manually with --rerun",
         for_library="to try again, hold the role without a slot",
     )
     if runs[0].slot != job.slot:
         dashes = "" if job.role.startswith("-") else " --"  # such a name brings its own
         hint = Hint(
-            f"to run it all the same: `polity run {shell_word(job.role) + dashes} ...`",
-            for_library="to work all the same, hold the role without a slot",
+            f"to run it anyway, omit the slot: `polity run {shell_word(job.role) + dashes} ...`",
+            for_library="to run it anyway, hold the role without a slot",
         )
-    return SlotTaken(f"the slot {job.slot} of {job.role} is lost: {why}", is_news=True, hint=hint)
+    return SlotTaken(f"the slot {job.slot} of {job.role} was not completed: {why}", is_news=True, hint=hint)
 
 
 def _overtaken(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     if not job.is_cron_slot:
         return None
     return SlotTaken(
-        f"nothing was started for the slot {job.slot} of {job.role}: the later slot {runs[0].slot} is used, "
-        "and the voters know of no command for this one",
+        f"nothing was started for the slot {job.slot} of {job.role}: the later slot {runs[0].slot} has "
+        "already been used, and no run is recorded for this one",
         is_news=True,
-        hint="if the line is new, its next time will run. Else compare the clocks and time zones of the "
-        "nodes",
+        hint="if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
+        "clocks and time zones of the nodes",
     )
 
 
@@ -429,9 +430,10 @@ def _long_past(job: Job) -> SlotTaken | None:
     if hours < _LONG_H:
         return None
     return SlotTaken(
-        f"nothing was started for {job.role}: the latest time of its cron line was {hours:.0f} h ago",
+        f"nothing was started for {job.role}: its most recent scheduled time was {hours:.0f} h ago",
         is_news=True,
-        hint=f"{job.slot} is done. If the job is due now, --slot and cron differ in times or time zone",
+        hint=f"the slot {job.slot} has already been used. If the job is due now, --slot and cron differ in "
+        "schedule or time zone",
     )
 
 

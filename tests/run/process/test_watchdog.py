@@ -236,7 +236,7 @@ def test_a_process_of_another_user_is_named_and_the_role_is_not_given_back(
         runner.watchdog.wait(TIMEOUT_S)
         assert not runner.given_back.exists(), "that would tell other nodes that nothing runs any more"
         assert is_running(pid)
-        assert f"polity: cannot end sleep (process {pid}, user root). " in capfd.readouterr().err
+        assert f"polity: cannot kill sleep (process {pid}, user root). " in capfd.readouterr().err
     finally:
         os.kill(pid, signal.SIGKILL)
 

@@ -109,10 +109,10 @@ def test_later_times_have_later_slots() -> None:
         ("61 * * * *", "'61' is not a valid minute", "0 3 * * *"),
         ("~ 3 * * *", "'~' is not a valid minute", "random"),
         ("0 22-2 * * *", "'22-2' is not a valid hour", "22-23,0-2"),
-        ("0 3 * * fri-mon", "'fri-mon' is not a valid day-of-week", "as two"),
+        ("0 3 * * fri-mon", "'fri-mon' is not a valid day-of-week", "split one that wraps"),
         ("0 3 * * sunday", "'sunday' is not a valid day-of-week", "three letters"),
         ("0 0 30 2 *", "never runs", "crontab"),
-        ("@reboot", "@reboot names no time", "@daily"),
+        ("@reboot", "@reboot is not supported", "@daily"),
         ("@nightly", "'@nightly' is not a cron schedule", "@daily"),
     ],
 )
@@ -153,7 +153,7 @@ def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_here(monkeypatch, 
     monkeypatch.delenv("CRON_TZ", raising=False)
     monkeypatch.setattr(cron, "_CRONIE", str(cronie := tmp_path / "crond"))
     advice = [text.rpartition(": ")[2] for text in warnings_about(f"0 3 * * {days}")]
-    assert advice == [f"write {fixed} for {days}"] * bool(fixed)
+    assert advice == [f"write {fixed} instead of {days}"] * bool(fixed)
     cronie.touch()
     assert warnings_about(f"0 3 * * {days}") == []
 

@@ -25,13 +25,13 @@ from tests.run.slots.logs import log
 @pytest.mark.parametrize(
     ("reason", "how"),
     [
-        (ended_with(0), "ended with 0 after 60 s"),
-        (ended_with(7), "ended with 7 after 60 s"),
-        (KILLED, "was cut off after 60 s: polity run was killed"),
-        ("", "was cut off after 60 s"),
+        (ended_with(0), "exited with status 0 after 60 s"),
+        (ended_with(7), "exited with status 7 after 60 s"),
+        (KILLED, "was interrupted after 60 s: polity run was killed"),
+        ("", "was interrupted after 60 s"),
         (
             "the lease of n1 was over [cron @daily; command 00ff]",
-            "was cut off after at most 60 s: the lease of n1 was over",
+            "was interrupted after at most 60 s: the lease of n1 was over",
         ),
     ],
 )
@@ -64,12 +64,12 @@ def test_the_newest_slot_comes_first_although_digits_count_as_numbers() -> None:
     ("slot", "why"),
     [
         ("5", ""),
-        ("6", "its command was cut off after 60 s: polity run was killed"),
-        ("7", "the command for 8 began first"),
+        ("6", "its command was interrupted after 60 s: polity run was killed"),
+        ("7", "the command for 8 started first"),
         ("8", ""),
         ("4", ""),
     ],
-    ids=["it ended", "it was cut off", "it was passed over", "it is running", "it is forgotten"],
+    ids=["it ended", "it was interrupted", "it was passed over", "it is running", "it is forgotten"],
 )
 def test_why_a_slot_is_lost(slot: str, why: str) -> None:
     runs = slot_runs(log(("5", ended_with(1)), ("6", KILLED), ("8", ""), is_held=True))
@@ -129,7 +129,7 @@ def test_a_slot_is_found_behind_any_number_of_plain_runs(cluster) -> None:
     ran(cluster, BACKUP)
     for _ in range(40):
         ran(cluster, Job("repo", ("true",)), ended_with(1))
-        assert fates(cluster) == ["ended with 0 after 0 s"]
+        assert fates(cluster) == ["exited with status 0 after 0 s"]
 
 
 @pytest.mark.parametrize("has_lease", [True, False], ids=["a run", "elected by the library"])
@@ -141,13 +141,13 @@ def test_a_command_runs_as_long_as_its_lease(cluster, has_lease: bool) -> None:
     cluster.kill("n1")
     assert fates(cluster) == ["is running"]
     cluster.sleep(51)
-    assert fates(cluster) == ["was cut off: the lease of n1 is over" if has_lease else "is running"]
+    assert fates(cluster) == ["was interrupted: the lease of n1 is over" if has_lease else "is running"]
 
 
 def test_a_run_is_cut_off_although_no_voter_has_its_lease_any_more(cluster) -> None:
     """So it is after a change of the electorate."""
     cluster.session("n1").elect("repo", slot="1", leased=True)
-    assert fates(cluster) == ["was cut off: the lease of n1 is over"]
+    assert fates(cluster) == ["was interrupted: the lease of n1 is over"]
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,9 @@ def test_a_slot_that_was_cut_off_is_news_and_one_that_failed_is_not(cluster) -> 
     ran(cluster, BACKUP, ended_with(1))
     assert slots.not_run(cluster.session("n2"), BACKUP) is None
     news = slots.not_run(cluster.session("n2"), lost)
-    assert str(news).endswith("is lost: its command was cut off after 0 s: polity run was killed")
+    assert str(news).endswith(
+        "was not completed: its command was interrupted after 0 s: polity run was killed"
+    )
 
 
 def test_a_time_of_cron_that_lies_hours_back_is_news_only_on_the_node_that_ran_it(cluster) -> None:
@@ -210,4 +212,4 @@ def test_a_time_of_cron_that_lies_hours_back_is_news_only_on_the_node_that_ran_i
     ran(cluster, job := BACKUP._replace(slot=hours_ago(21)))
     assert slots.not_run(cluster.session("n2"), job) is None
     news = slots.not_run(cluster.session("n1"), job)
-    assert str(news) == "nothing was started for repo: the latest time of its cron line was 21 h ago"
+    assert str(news) == "nothing was started for repo: its most recent scheduled time was 21 h ago"

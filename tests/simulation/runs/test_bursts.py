@@ -46,7 +46,7 @@ def test_a_late_loser_asks_a_quorum_about_a_slot_that_was_cut_off():
     first, recall = RunPlan(1.0, "n0", 60.0, slot="1"), [Incident(5.0, "n2", Kind.RECALL)]
     alone = burst(3, 0.1, [first], recall)
     both = burst(3, 0.1, [first, first._replace(at_s=30.0, node="n1")], recall)
-    assert "is lost: its command was cut off" in both.environment.said["run 2 on n1"][0]
+    assert "was not completed: its command was interrupted" in both.environment.said["run 2 on n1"][0]
     assert both.hooks["n2"] > alone.hooks["n2"]
     assert both.started.total() == 1
 

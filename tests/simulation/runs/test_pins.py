@@ -109,7 +109,7 @@ def test_the_same_command_finishes_after_a_kill(after_s):
 def test_a_pause_that_loses_against_a_pin_stops_nothing(after_s):
     unpin = Incident(12.0, "n0", Care.UNPIN)
     done = _play(Incident(4.0, "n0", Care.PIN), PAUSE._replace(at_s=4.0 + after_s), unpin)
-    is_refused = any("neither moves nor stops" in text for text in done.complaints)
+    is_refused = any("will not move or stop" in text for text in done.complaints)
     assert (done.pins, bool(done.stops)) == (1, not is_refused)
 
 

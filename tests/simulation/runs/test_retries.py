@@ -52,7 +52,7 @@ def test_each_node_tries_once_and_the_last_one_reports(agents: bool) -> None:
     simulation = night(codes=(7,), agents=agents)
     nodes = nodes_of(simulation)
     assert sorted(nodes) == list(NODES)
-    said = f"polity: attempt 3 for the slot {SLOT} of leader on {nodes[-1]} ended with 7 after 2 s"
+    said = f"polity: attempt 3 for the slot {SLOT} of leader on {nodes[-1]} exited with status 7 after 2 s"
     assert simulation.reports == {nodes[-1]: (7, said)}
 
 
@@ -147,4 +147,4 @@ def test_a_later_slot_ends_the_attempts() -> None:
     simulation = night(line_on("n1", 10.0, slot="2026-11-24T03:05Z"), codes=(7,), delay_s=30.0)
     ((node, (code, said)),) = simulation.reports.items()
     assert (node, code) == ("n0", 7)
-    assert "leader has gone on to the slot 2026-11-24T03:05Z" in said
+    assert "leader has already moved on to the slot 2026-11-24T03:05Z" in said

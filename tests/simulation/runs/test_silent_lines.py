@@ -27,7 +27,7 @@ def script(*of: RunPlan | Incident, codes: tuple[int | None, ...] = (0,), **fiel
 
 NOT_RUN = {
     "last night's job hangs": (script(HUNG, line_on("n1")), "n0 holds leader"),
-    "last night's job hangs on this node": (script(HUNG, line_on("n0")), "is under way on n0"),
+    "last night's job hangs on this node": (script(HUNG, line_on("n0")), "is already running on n0"),
     "a lock is held": (script(RunPlan(0.0, "n0", 80.0), line_on("n1")), "n0 holds leader"),
     "a node was elected": (script(Incident(0.0, "n0", Kind.ELECT), line_on("n1")), "n0 holds leader"),
     "an elected node is dead": (
@@ -50,7 +50,7 @@ NOT_RUN = {
     ),
     "the use is in doubt": (
         script(line_on("n1", stalls=(Stall("use_slot", 2.0),)), Incident(2.0, "n1", Kind.REACH_FEW, ("n2",))),
-        "may count as used",
+        "may have been recorded as used",
     ),
     "the winner frees the slot that the others found used": (
         script(
@@ -61,11 +61,11 @@ NOT_RUN = {
     "the winner is stopped": (script(*OUSTED, line_on("n1", 4.0, patience_s=2.0)), "interrupted"),
     "a later slot was the first of all": (
         script(line_on("n0", 0.0, slot=NEXT_NIGHT), line_on("n1", 5.0)),
-        f"the later slot {NEXT_NIGHT} is used",
+        f"the later slot {NEXT_NIGHT} has already been used",
     ),
     "a later slot came first": (
         script(line_on("n0", 0.0, slot=LAST_NIGHT), line_on("n0", 3.0, slot=NEXT_NIGHT), line_on("n1", 6.0)),
-        f"the command for {NEXT_NIGHT} began first",
+        f"the command for {NEXT_NIGHT} started first",
     ),
     "the slot is too old": (script(line_on("n1", 11.0), options=WITHIN_10), "--start-within is 10 s"),
     "the slot gets too old in the queue": (
@@ -116,4 +116,4 @@ def test_a_slot_that_was_passed_over_is_reported_although_the_log_cannot_be_read
 
     monkeypatch.setattr(Session, "tenures", fail)
     simulation = simulate(NOT_RUN["a later slot came first"][0]._replace(retries=0))
-    assert f"the later slot {NEXT_NIGHT} is used" in simulation.reports["n1"][1]
+    assert f"the later slot {NEXT_NIGHT} has already been used" in simulation.reports["n1"][1]
