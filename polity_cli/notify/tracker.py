@@ -42,6 +42,7 @@ _RECENT_S = 900
 _MOST_TAKE_OVERS = 3
 """Of one seat, within `_FLAPPING_S`. The warning `flapping` stands for further ones."""
 _ERRORS_OF_ONE_NODE = (
+    ProblemKind.DATA_UNWRITABLE,
     ProblemKind.STRAY,
     ProblemKind.UNGUARDED,
     ProblemKind.WITHOUT_MOUNT,

@@ -7,16 +7,25 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem
+from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 from polity_cli.wire.ties import Effect, Match, RoleResources, flaws_in, ties_by_role
+
+_DATA_DISK_PROBLEMS = {
+    Effect.UNWRITABLE: (Level.ERROR, ProblemKind.DATA_UNWRITABLE, "cannot write to its disk"),
+    Effect.LOW_SPACE: (Level.WARNING, ProblemKind.DATA_LOW_SPACE, "is running out of disk space"),
+}
 
 
 def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     # An error needs proof, and an agent may remember a tie that was removed while the agent was down.
     ties = ties_by_role(reports, only_running=True)
-    for works in ties.values():
+    for role, works in ties.items():
         for node, work in works.items():
             yield from _flaws(node, work)
+            yield from _data_disks(node, work)
+        if difference := describe_different_ids(role, works):
+            yield Problem(Level.WARNING, ProblemKind.DIFFERENT_IDS, role, difference, SAME_IDS_HINT)
     yield from _shared_members(ties)
     yield from _hidden_jobs(ties, reports)
     yield from _double_mounts(reports)
@@ -41,7 +50,7 @@ def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
 
 def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
     """Yield at most one problem of each kind, because kind, role and node identify a problem."""
-    flaws = list(flaws_in(work))
+    flaws = [flaw for flaw in flaws_in(work) if flaw.effect not in _DATA_DISK_PROBLEMS]
     if work.phase == Phase.UNFIT:  # the problem `unfit` names that flaw
         flaws = [flaw for flaw in flaws if not work.why.startswith(flaw.text)]
     errors = [flaw for flaw in flaws if flaw.effect == Effect.UNGUARDED]
@@ -56,6 +65,14 @@ def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
         yield Problem(
             Level.WARNING, ProblemKind.FLAWED_TIE, work.role, text, f"on {node}: {warnings[0].hint}", node
         )
+
+
+def _data_disks(node: str, work: WorkReport) -> Iterator[Problem]:
+    for effect, (level, kind, summary) in _DATA_DISK_PROBLEMS.items():
+        found = [flaw for flaw in flaws_in(work) if flaw.effect == effect]
+        if found:
+            text = f"{work.role} {summary} on {node}: {'; '.join(flaw.text for flaw in found)}"
+            yield Problem(level, kind, work.role, text, f"on {node}: {found[0].hint}", node)
 
 
 def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:

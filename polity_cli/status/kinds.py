@@ -60,6 +60,9 @@ class ProblemKind(StrEnum):
     UNGUARDED = "unguarded"
     DOUBLE_MOUNT = "double_mount"
     FLAWED_TIE = "flawed_tie"
+    DATA_UNWRITABLE = "data_unwritable"
+    DATA_LOW_SPACE = "data_low_space"
+    DIFFERENT_IDS = "different_ids"
     TWO_ROLES = "two_roles"
     HIDDEN_JOB = "hidden_job"
 

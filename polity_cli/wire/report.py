@@ -100,6 +100,8 @@ class WorkReport(NamedTuple):
     disk_sources: tuple[str, ...] = ()
     disk_uuids: tuple[str, ...] = ()
     """`ties.py` writes and reads these four."""
+    account_ids: tuple[str, ...] = ()
+    """The uids and gids that the service uses on its disks. See `accounts.py`."""
     mirror: str = ""
     """The resource of DRBD that --fence disk guards. `mirrors.py` has its states."""
     mirror_state: str = ""

@@ -17,6 +17,10 @@ class Effect(StrEnum):
     """The node cannot start the members, and so does not stand by."""
     DOUBTFUL = "doubtful"
     """One of those may be so, now or after a boot."""
+    UNWRITABLE = "unwritable"
+    """A mounted file system is read-only, full or has failed."""
+    LOW_SPACE = "low_space"
+    """A mounted file system is nearly full."""
 
 
 class ServiceProblem(NamedTuple):
@@ -43,12 +47,14 @@ class Disk(NamedTuple):
 class Findings(NamedTuple):
     flaws: tuple[ServiceProblem, ...] = ()
     disks: tuple[Disk, ...] = ()
+    account_ids: tuple[str, ...] = ()
 
     def added_to(self, work: WorkReport) -> WorkReport:
         return work._replace(
             flaws=tuple(f"{flaw.effect} {flaw.text}" for flaw in self.flaws),
             flaw_hints=tuple(flaw.hint for flaw in self.flaws),
             disk_sources=tuple(disk.source for disk in self.disks),
+            account_ids=self.account_ids,
             disk_uuids=tuple(disk.uuid for disk in self.disks),
         )
 

@@ -33,6 +33,7 @@ from polity_cli.system.unit_files import FileChanges
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
+from polity_cli.units.guards.package_upgrades import upgrade_risks
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import (
     admission,
@@ -232,7 +233,8 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
         for caveat in inspection.caveats(definition, state):
             terminal.say(f"warning: {caveat}")
     what_stays = neighbours.advice_on_what_stays(definition, states, options)
-    for problem, hint in (*what_stays, *advice_on_pauses(definition)):
+    upgrades = [(risk.text, risk.hint) for risk in upgrade_risks(states)]
+    for problem, hint in (*what_stays, *upgrades, *advice_on_pauses(definition)):
         terminal.say(f"warning: {problem}")
         terminal.say(f"  {hint}")
 

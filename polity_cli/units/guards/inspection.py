@@ -18,6 +18,7 @@ from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
+from polity_cli.units.guards.package_upgrades import upgrade_risks
 from polity_cli.units.members import cgroup, login_sessions
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.kinds.mount import DISK_WRITERS
@@ -87,6 +88,7 @@ def inspect(
     for unit, state in states.items():
         yield from kind_of(unit, state).blind_spots(definition, state)
     yield from _missing_files(definition, states)
+    yield from upgrade_risks(states)
     yield from _flaws_of_supervisor(tie, definition)
     yield from fence_of(tie, definition).flaws()
     yield from _flaws_of_storage(definition)

@@ -3,6 +3,7 @@
 This has its own thread, because systemd and the disks may hang. It never stops a member.
 """
 
+import threading
 from collections.abc import Callable
 
 from polity_cli.errors import Unfit
@@ -12,6 +13,8 @@ from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import start_thread
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection
+from polity_cli.units.guards.accounts import account_ids
+from polity_cli.units.guards.data_disks import DataDisk
 from polity_cli.units.guards.repair import Repair
 from polity_cli.units.members import disks
 from polity_cli.units.tie import ManagedService
@@ -21,6 +24,8 @@ _AT_REST_S = 120.0
 """Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
 _WITH_FLAW_S = 15.0
 """Not each correction comes with a reload."""
+_DISK_CHECK_S = 10.0
+"""The interval between checks of the data disks. A check costs two small processes for each mounted disk."""
 _PAUSE_S = 1.0
 """The least time between two inspections. An upgrade of packages reloads systemd many times."""
 
@@ -33,11 +38,15 @@ class ServiceInspector:
         self._definition = definition
         self._repair = Repair(tie)
         self._findings = Findings()
+        self._disk_problems: tuple[ServiceProblem, ...] = ()
+        self._publish_lock = threading.Lock()
         self._wakeup = Wakeup()
 
     def begin(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
         """Start the thread, which calls `on_findings` with each change until `ending` is set."""
         start_thread("polity upkeep", self._run, on_findings, ending)
+        if self._definition.mounts:  # a separate thread, because reading a disk's UUID can hang with the disk
+            start_thread("polity disks", self._watch_disks, on_findings, ending)
 
     def check_fit(self) -> None:
         """Raise Unfit if the latest inspection has found that the members cannot start. Never waits."""
@@ -49,14 +58,28 @@ class ServiceInspector:
         systemd_signals.on_reload(self._wakeup.wake)
         with ending.waking(self._wakeup.wake):
             while not ending.is_set():
-                findings = Findings(self._find_flaws(), self._find_disks())
+                findings = Findings(self._find_flaws(), self._find_disks(), self._find_account_ids())
                 logger.debug("the inspection of %s has found %s", self._tie.stem, findings)
                 if findings != self._findings and not ending.is_set():
-                    self._log_new_flaws(findings)
+                    _log_new(findings.flaws, self._findings.flaws)
                     self._findings = findings
-                    on_findings(findings)
+                    self._publish(on_findings)
                 if not ending.wait(_PAUSE_S):
                     self._wakeup.sleep(_WITH_FLAW_S if findings.flaws else _AT_REST_S)
+
+    def _watch_disks(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
+        data_disks = [DataDisk(unit) for unit in self._definition.mounts]
+        while not ending.is_set():
+            problems = tuple(problem for disk in data_disks if (problem := disk.check()))
+            if problems != self._disk_problems and not ending.is_set():
+                _log_new(problems, self._disk_problems)
+                self._disk_problems = problems
+                self._publish(on_findings)
+            ending.wait(_DISK_CHECK_S)
+
+    def _publish(self, on_findings: Callable[[Findings], object]) -> None:
+        with self._publish_lock:
+            on_findings(self._findings._replace(flaws=(*self._disk_problems, *self._findings.flaws)))
 
     def _find_flaws(self) -> tuple[ServiceProblem, ...]:
         try:
@@ -82,7 +105,14 @@ class ServiceInspector:
         earlier = {disk._replace(uuid=""): disk for disk in self._findings.disks}
         return tuple(earlier.get(disk, disk) for disk in map(disks.disk_of, self._definition.mounts))
 
-    def _log_new_flaws(self, findings: Findings) -> None:
-        for flaw in findings.flaws:
-            if flaw not in self._findings.flaws:
-                logger.warning("%s; %s", flaw.text, flaw.hint)
+    def _find_account_ids(self) -> tuple[str, ...]:
+        try:
+            return account_ids(self._definition)
+        except Unfit:  # `_find_flaws` reports that systemd does not answer
+            return self._findings.account_ids
+
+
+def _log_new(problems: tuple[ServiceProblem, ...], known: tuple[ServiceProblem, ...]) -> None:
+    for problem in problems:
+        if problem not in known:
+            logger.warning("%s; %s", problem.text, problem.hint)

@@ -55,6 +55,21 @@ def own_entries() -> list[MountEntry]:
     return _entries("self")
 
 
+def type_and_options(point: str) -> tuple[str, set[str]] | None:
+    """Return the type of the file system at `point`, with the options of both its mount and its superblock.
+
+    Returns None if nothing is mounted there. Raises OSError.
+    """
+    with open("/proc/self/mountinfo", errors="surrogateescape") as file:
+        lines = file.readlines()
+    for line in reversed(lines):
+        entry = _parse(line)
+        if entry.point == point:
+            words = line.rstrip("\n").split(" ")
+            return entry.type, {*words[5].split(","), *words[-1].split(",")}
+    return None
+
+
 def namespaces() -> list[Namespace]:
     """Return each mount namespace that has a process. Raises OSError."""
     pids_by_namespace: dict[str, list[int]] = {}

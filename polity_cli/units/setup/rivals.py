@@ -13,9 +13,11 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.guards.accounts import account_ids
 from polity_cli.units.members import disks
 from polity_cli.units.setup import mirrors
 from polity_cli.units.tie import ManagedService
+from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
 from polity_cli.wire.ties import Findings, Match, Overlap, RoleResources, ties_by_role
@@ -46,7 +48,10 @@ def check(session: Session, tie: ManagedService, definition: Definition, deadlin
         before = tie.definition()
         if (before.fence, before.disk_layers) != (definition.fence, definition.disk_layers):
             mirrors.check_new_half(session, resource)
-    warnings = list(check_members(_report_of(role, definition), ties, known))
+    own = _report_of(role, definition)._replace(account_ids=account_ids(definition))
+    warnings = list(check_members(own, ties, known))
+    if difference := describe_different_ids(role, {**ties.get(role, {}), session.node: own}):
+        warnings.append(f"{difference}. To fix this, {SAME_IDS_HINT}")
     # A node that has left may only be rebooting.
     silent = {node.name for node in session.members()} - {session.node, *reports}
     if silent:
