@@ -21,10 +21,10 @@ Function = Callable[..., Any]
 EXIT_CODES = {
     0: "success",
     1: "an unexpected failure, such as a bug in polity",
-    2: "wrong usage",
-    3: "the answer is no: for example, another node holds the role",
-    4: "vacant: no node holds the role",
-    5: "no quorum: the command cannot take effect later, so a retry is safe",
+    2: "invalid usage, such as an unknown option",
+    3: "the request was refused, for example because another node holds the role",
+    4: "the role is vacant: no node holds it",
+    5: "no quorum: too few voters answered. The request will not take effect later, so it is safe to retry",
     6: "outcome unknown: the change may still take effect. Check with `polity who ROLE` or `polity voters`, "
     "or run the command again",
     7: "the Serf agent cannot be reached, or refuses the connection",
@@ -35,7 +35,7 @@ EXIT_CODES = {
     125: "the command cannot be started: not enough memory or processes",
     126: "the command cannot be started",
     127: "the command was not found",
-    130: "interrupted (143 by SIGTERM); stderr says what may have happened",
+    130: "interrupted by SIGINT (143 for SIGTERM); stderr reports what may have changed",
 }
 
 
@@ -177,7 +177,7 @@ reason_option = click.option(
     metavar="TEXT",
     default="",
     callback=_usable_reason,
-    help="Why you do this, in up to 100 bytes. `polity log` shows the text.",
+    help="Record a reason of up to 100 bytes, which `polity log` shows.",
 )
 max_option = click.option(
     "--max",
@@ -186,14 +186,16 @@ max_option = click.option(
     metavar="N",
     default=1,
     show_default=True,
-    help="Allow N holders at once. Their seats are named ROLE, ROLE#2 and so on.",
+    help="Allow up to N holders at once. Each holds one seat, named ROLE, ROLE#2 and so on.",
 )
 holder_option = click.option("--holder", metavar="NAME", help="Act only if the node NAME holds the role.")
 term_option = click.option(
     "--term", type=click.IntRange(min=1), metavar="N", help="Act only if the role is in this term."
 )
 cached_option = click.option(
-    "--cached", is_flag=True, help="Read this node's ledger, which may be out of date, and ask no voter."
+    "--cached",
+    is_flag=True,
+    help="Use this node's own records, which may be out of date, instead of asking the voters.",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on stdout.")
 
@@ -201,25 +203,26 @@ _AGENT_OPTIONS = (
     click.option(
         "--rpc-addr",
         metavar="HOST:PORT",
-        help="The address of Serf's RPC [default: $SERF_RPC_ADDR, or 127.0.0.1:7373].",
+        help="The RPC address of the Serf agent [default: $SERF_RPC_ADDR, or 127.0.0.1:7373].",
     ),
     click.option(
         "--rpc-auth-file",
         metavar="FILE",
-        help="A file with Serf's RPC token [default: $POLITY_RPC_AUTH_FILE].",
+        help="Read Serf's RPC token from FILE [default: $POLITY_RPC_AUTH_FILE].",
     ),
 )
 _LEDGER_OPTIONS = (
     click.option(
         "--state-dir",
         metavar="DIR",
-        help="The directory of this node's ledger [default: $POLITY_STATE_DIR, or ~/.local/state/polity, "
-        "or /var/lib/polity for root].",
+        help="The directory for this node's ledger, the file that stores its votes [default: "
+        "$POLITY_STATE_DIR, or ~/.local/state/polity, or /var/lib/polity for root].",
     ),
     click.option(
         "--namespace",
         metavar="NAME",
-        help="Selects one of several polities in a Serf cluster [default: $POLITY_NAMESPACE, or polity].",
+        help="Select one of several independent polity clusters that share a Serf cluster [default: "
+        "$POLITY_NAMESPACE, or polity].",
     ),
     click.option(
         "--config",
@@ -250,7 +253,7 @@ def with_options(
     function: Function | None = None,
     *,
     timeout: float = DEFAULT_TIMEOUT_S,
-    wait: str = "If too few voters are alive, retry until --timeout.",
+    wait: str = "If too few voters answer, retry until --timeout.",
     has_json: bool = True,
 ) -> Callable[..., Any]:
     """Add the options of `Options`, passed as one argument `options`.

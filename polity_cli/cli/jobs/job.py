@@ -29,46 +29,54 @@ from polity_cli.jobs import install
 from polity_cli.jobs.output import KEPT_ATTEMPTS
 from polity_cli.run.job import QUERY_TIMEOUT_S
 
-_dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
+_dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="Show what would change, without changing anything."
+)
 _EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
 
 
 @click.group(
     cls=CommandGroup,
-    short_help="Run a command on a schedule, on one node each time.",
+    short_help="Schedule a job that runs on one node each time.",
     exits=(2,),
     example=_EXAMPLE,
     no_args_is_help=False,
 )
 def job() -> None:
-    """Run a command on a schedule, on one node each time, and read its output on any node."""
+    """Manage scheduled jobs. A job is like a cron job that runs on only one node of the cluster each time."""
 
 
 @job.command(
     cls=JobCommand,
-    short_help="Set up a job on this node, or change it.",
+    short_help="Add a job on this node, or change it.",
     exits=(2, 8, 126, 127, 130),
-    meanings={8: "not root, or no systemd: then it prints a line for cron"},
+    meanings={8: "you are not root, or systemd is not running (a crontab line is then printed)"},
     example=_EXAMPLE,
 )
-@seconds_option("--timeout", QUERY_TIMEOUT_S, "How long to wait for the voters. The job is added even so.")
+@seconds_option(
+    "--timeout",
+    QUERY_TIMEOUT_S,
+    "How long to wait for the voters. The job is added even if they do not answer.",
+)
 @_dry_run_option
 @json_option
 @with_location
 def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any) -> int:
-    """Run CMD once in the cluster at each time of a cron line. Give the same line on each node.
+    """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
-    This writes and starts the systemd timer polity-job@ROLE, and prints the line that it has stored and the
-    next three times. A second `add` replaces the options, and says if a new schedule causes an extra or a
-    skipped run. A run that is under way goes on as it began.
+    ROLE is the name of the job. polity installs and starts the systemd timer polity-job@ROLE, and prints the
+    stored definition and the next three run times. To change a job, run `add` again with all of its options.
+    polity reports whether a new schedule causes an extra or a skipped run. A run in progress is not affected.
+
+    Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell:
 
     \b
-    Your own shell takes any |, > or && after CMD. Quote a crontab's command:
       polity job add dump --at @daily --shell 'dump | gzip >dump.gz'
 
-    If CMD cannot start on time, because the last run still works, there is no quorum, or the service of
-    --with is not up, it starts as soon as it can, until its next time or --start-within. Every user of this
-    machine can read CMD and --env, so keep secrets in a file.
+    A run is delayed if the previous run has not finished, the cluster has no quorum, or the --with service is
+    not up. It then starts as soon as possible, unless the next run is due or --start-within has passed.
+
+    Every user of this machine can read CMD and the --env values, so keep secrets in a file.
     """
     with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
         try:
@@ -96,10 +104,10 @@ def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **give
 @json_option
 @with_location
 def list_jobs(as_json: bool, location: Location) -> int:
-    """List each job with its schedule, its next time and its nodes. This needs no quorum.
+    """List each job with its schedule, its next run time and its nodes. This works without a quorum.
 
-    A job has several lines if its nodes differ in schedule or command. A command shows only on its own
-    nodes. `polity status` says how the runs have ended.
+    A job appears on several lines if its schedule or command differs between nodes. The command is shown only
+    for jobs that were added on this node. To see whether the runs succeeded, use `polity status`.
     """
     with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
         return invocation.report(job_list.carry_out(invocation))
@@ -107,7 +115,7 @@ def list_jobs(as_json: bool, location: Location) -> int:
 
 @job.command(
     cls=Command,
-    short_help="Show the end of a job's output, from the node that ran it.",
+    short_help="Show the output of a job's latest run.",
     exits=(2, 4, 5, 7, 8, 130),
     meanings={4: "the job has not run yet", 8: "the output of the last attempt cannot be shown"},
     example="polity job logs backup",
@@ -118,14 +126,15 @@ def list_jobs(as_json: bool, location: Location) -> int:
     "count",
     type=click.IntRange(1, KEPT_ATTEMPTS),
     metavar="COUNT",
-    help="How many attempts to show [those of the latest slot].",
+    help="How many attempts to show [default: all attempts of the latest scheduled run].",
 )
 @with_options
 def logs(role: str, count: int | None, options: Options) -> int:
-    """Show the last 32 KiB of the output of a job's latest attempts, newest last. This works on any node.
+    """Show the output of a job's latest attempts, newest last. You can run this command on any node.
 
-    The journal of the node that ran an attempt has the rest. Everybody who may use the cluster's Serf can
-    read the output, unless the job was added with --private-output.
+    polity keeps the last 32 KiB of each attempt. The full output is in the journal of the node that ran it.
+    Anyone with access to the Serf cluster can read the output, unless the job was added with
+    --private-output.
     """
     with open_invocation("job logs", options) as invocation:
         return invocation.report(job_logs.carry_out(invocation, check_role(role), count))
@@ -136,20 +145,22 @@ def logs(role: str, count: int | None, options: Options) -> int:
     short_help="Start a job now, on this node.",
     exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
     meanings={
-        3: "nothing was started: the job runs already or is paused, this node is drained or unfit, or the "
-        "service of --with is not up here",
-        123: "the service of --with has left this node during the run",
+        3: (
+            "nothing was started: the job is already running or is paused, this node is drained or not "
+            "eligible, or the --with service is not up here"
+        ),
+        123: "the --with service left this node during the run",
     },
     example="polity job run backup",
 )
 @click.argument("role")
 @json_option
 def run(role: str, as_json: bool) -> int:
-    """Start a job now, as it was added on this node. Show its output, and exit with its code.
+    """Run a job on this node now, show its output, and exit with its exit code.
 
-    The run counts as one more attempt for the latest slot, so a success makes up for a failed or missed run.
-    It never starts beside another attempt. Ctrl-C stops the job; if the terminal is lost, the job goes on.
-    With --json the job's output goes to stderr.
+    The run counts as another attempt at the latest scheduled run, so a success makes up for a failed or
+    missed one. It does not start while another attempt is running. Ctrl-C stops the job, but losing the
+    terminal does not. With --json, the job's output goes to stderr.
     """
     with open_invocation("job run", Options(as_json=as_json)) as invocation:
         return job_run.carry_out(invocation, check_role(role))
@@ -159,16 +170,18 @@ def run(role: str, as_json: bool) -> int:
     cls=Command,
     short_help="Remove a job from this node.",
     exits=(2, 8, 130),
-    meanings={8: "no systemd, or not root"},
+    meanings={8: "you are not root, or systemd is not running"},
     example="polity job remove backup",
 )
 @click.argument("role")
 @_dry_run_option
 @json_option
 def remove(role: str, dry_run: bool, as_json: bool) -> int:
-    """Undo `polity job add` on this node: stop a run that is under way, and delete timer and saved output.
+    """Remove a job from this node. This stops any run in progress, and deletes the timer and the saved
+    output.
 
-    If all other nodes answer that they do not have the job, its role is retired, as by `polity forget`.
+    If all other nodes confirm that they do not have the job, its role is also retired, as with `polity
+    forget`.
     """
     with open_invocation("job remove", Options(as_json=as_json)) as invocation:
         return invocation.report(job_remove.carry_out(invocation, check_role(role), dry_run=dry_run))

@@ -50,44 +50,59 @@ class JobCommand(RunCommand):
             _param_of_run("role"),
             click.Argument(["argv"], metavar="[CMD...]", nargs=-1, type=click.UNPROCESSED),
             click.Option(
-                ["--at"], metavar="'CRON LINE'", required=True, help="When to run: '0 3 * * *', or @daily."
+                ["--at"],
+                metavar="'CRON LINE'",
+                required=True,
+                help="The schedule, in cron format, for example '0 3 * * *' or @daily.",
             ),
             click.Option(
                 ["--time-zone"],
                 metavar="ZONE",
-                help="The zone of --at, such as Europe/Berlin [the zone that this machine has now].",
+                help="The time zone for --at, such as Europe/Berlin [default: this machine's current time "
+                "zone].",
             ),
             click.Option(
                 ["--shell"],
                 metavar="'COMMAND'",
-                help="In place of CMD: a line for /bin/sh, as in a crontab, with pipes, redirections and &&.",
+                help="Run COMMAND with /bin/sh instead of CMD. As in a crontab, it may use pipes, "
+                "redirections and &&.",
             ),
-            click.Option(["--user"], metavar="USER", default="root", help="Run CMD as this user [root]."),
             click.Option(
-                ["--env"], metavar="NAME=VALUE", multiple=True, help="Set a variable. May be repeated."
+                ["--user"], metavar="USER", default="root", help="Run CMD as this user [default: root]."
             ),
-            click.Option(["--chdir"], metavar="FOLDER", help="Start CMD in this folder [its user's home]."),
+            click.Option(
+                ["--env"],
+                metavar="NAME=VALUE",
+                multiple=True,
+                help="Set an environment variable. May be repeated.",
+            ),
+            click.Option(
+                ["--chdir"],
+                metavar="FOLDER",
+                help="Start CMD in this directory [default: the user's home directory].",
+            ),
             click.Option(
                 ["--with", "with_service"],
                 metavar="ROLE",
-                help="Run CMD only on the node where this service is up, and stop it if the service leaves.",
+                help="Run CMD only on the node where the service ROLE is up, and stop CMD if the service "
+                "moves.",
             ),
             click.Option(
                 ["--cron-environment/--no-cron-environment"],
                 default=None,
-                help="Give CMD /etc/environment and its user's limits.conf, as cron does "
-                "[on for a new job; an existing job keeps its setting].",
+                help="Apply /etc/environment and limits.conf to CMD, as cron does [default: on for a new "
+                "job; an existing job keeps its setting].",
             ),
             click.Option(
                 ["--cron-umask/--no-cron-umask"],
                 default=None,
-                help="Give CMD the umask that cron would give it "
-                "[as --cron-environment; an existing job keeps its setting].",
+                help="Run CMD with the umask that cron would use [default: follows --cron-environment; an "
+                "existing job keeps its setting].",
             ),
             click.Option(
                 ["--private-output"],
                 is_flag=True,
-                help="`polity job logs` shows the output only to root on the node that ran CMD.",
+                help="Make `polity job logs` show the output only to root on the node that ran CMD.",
             ),
             *map(_param_of_run, _OF_RUN),
         ]

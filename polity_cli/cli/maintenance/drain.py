@@ -12,28 +12,33 @@ from polity_cli.maintenance.patience import TIMEOUT_S
 
 @click.command(
     cls=Command,
-    short_help="Move all work off NODE, so that it may reboot.",
+    short_help="Move all services and jobs off a node before a reboot.",
     exits=(2, 3, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: NODE still works, a service is not up elsewhere, or the quorum needs NODE",
-        6: "unknown: the quorum was lost meanwhile",
+        3: "NODE is still running something, a service is not up elsewhere, or the quorum needs NODE",
+        6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity drain --reason 'new kernel' && reboot",
 )
 @click.argument("node", required=False)
-@click.option("--force", is_flag=True, help="Also stop jobs, and what no other node takes over.")
+@click.option(
+    "--force", is_flag=True, help="Stop running jobs, and services that have no standby, instead of waiting."
+)
 @reason_option
 @with_options(timeout=TIMEOUT_S)
 def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
-    """Move all work off NODE, by default this node, and keep it away until `polity undrain`.
+    """Move all services and jobs off NODE (default: this node), and keep them off until `polity undrain`.
 
-    Services move to their standbys, one at a time. The command waits for jobs in progress, and for a service
-    that has no other fit standby. It exits with 0 only when NODE runs nothing, each moved service has been up
-    on another node for 5 s, and the voters that can write are a quorum without NODE and all other drained
-    nodes. If it ends otherwise, it says whether NODE is drained.
+    Use this before you patch or reboot a node. Services switch over to their standbys one at a time. The
+    command waits for running jobs to finish. If a service has no standby that can take over, it waits for
+    one.
 
-    If no standby brings a service up, NODE is undrained, the service returns, and the command names the
-    cause.
+    The command exits with status 0 only when nothing is running on NODE, each moved service has been up on
+    another node for 5 seconds, and the cluster has a quorum without the drained nodes. Voters that cannot
+    write to their disks do not count. After any other result, the command reports whether NODE is drained.
+
+    If a service fails to start on all of its standbys, polity undrains NODE, starts the service there again,
+    and reports the cause.
     """
     work = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:

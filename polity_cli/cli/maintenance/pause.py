@@ -15,9 +15,9 @@ from polity_cli.maintenance.pause import Pause
     short_help="Stop a service or a job on all nodes, until it is resumed.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: a command of ROLE may still run",
+        3: "the service or job may still be running",
         4: "no node has ever held ROLE",
-        6: "unknown: the quorum was lost meanwhile",
+        6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity pause backup --reason 'the NAS is being replaced'",
 )
@@ -25,17 +25,20 @@ from polity_cli.maintenance.pause import Pause
 @click.option(
     "--force",
     is_flag=True,
-    help="Stop work in progress instead of waiting for it. Also pauses a role that has never run.",
+    help="Stop a running job instead of waiting for it. Also allows pausing a role that has never run.",
 )
 @max_option
 @reason_option
 @with_options(timeout=TIMEOUT_S)
 def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> int:
-    """Run ROLE on no node until `polity resume`.
+    """Stop the service or job ROLE on all nodes until you run `polity resume`.
 
-    A service, or a lock that has waiters, is stopped with all its seats, and its standbys keep waiting. Other
-    work may finish first, and later slots are skipped. Exits with 0 when no command of ROLE runs or can
-    start. Only runs of earlier versions need --max.
+    A service is stopped on every node that runs it, and its standbys keep waiting. The same applies to a lock
+    that other nodes are waiting for. Any other running command or job is allowed to finish, and later
+    scheduled runs are skipped.
+
+    The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
+    only if ROLE is run by an earlier version of polity.
     """
     work = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:

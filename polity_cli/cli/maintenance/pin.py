@@ -21,38 +21,39 @@ TIMEOUT_S = 60.0
     short_help="Keep services on their nodes, even without a quorum.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: a service cannot be pinned, its holder has not confirmed the pin, a mount has failed, "
-        "or the service is running on the disk that you asked for",
+        3: (
+            "a service cannot be pinned, its node has not confirmed the pin, a mount failed, or the service "
+            "is still running on the disk that you asked for"
+        ),
         4: "no node has ever held ROLE",
-        6: "unknown: the quorum was lost meanwhile",
+        6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity pin --all --reason 'the switch is being replaced'",
 )
 @click.argument("roles", nargs=-1, metavar="[ROLE]...")
-@click.option(
-    "--all", "is_all", is_flag=True, help="Pin each service of `polity service add` that runs or moves."
-)
+@click.option("--all", "is_all", is_flag=True, help="Pin all managed services that are running or moving.")
 @click.option(
     "--on",
     metavar="NODE",
-    help="The node that mounts the disk of a paused or failing service. Default: this one, if it can.",
+    help="Mount the disk of a paused or failing service on NODE [default: this node, if possible].",
 )
 @reason_option
 @with_options(timeout=TIMEOUT_S)
 def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, options: Options) -> int:
-    """Keep each ROLE of `polity service add` on its node until `polity unpin`.
+    """Turn off failover for each service ROLE, and keep it on its node until `polity unpin`.
 
-    You may then stop and start its members. A crash or a failed check moves nothing, the service keeps
-    running without a quorum, no other node starts it, and its fence resets nothing. Exits with 0 only once
-    all of that holds.
+    This applies to services added with `polity service add`. While a service is pinned, you can stop and
+    start its units yourself. A crash or a failed health check does not move it, it keeps running without a
+    quorum, no other node starts it, and its fence does not reset the node. The command exits with status 0
+    only when all of this is in effect.
 
-    To repair the data, run `polity pause ROLE` first. One node then gets the role and the mounts, and the
-    command exits with 0 only if no service that comes after the mounts is running. A service that is down
-    after repeated failures is pinned in the same way. A pin never stops a service, so --on refuses one that
-    is unhealthy but still running.
+    To repair the data, run `polity pause ROLE` first. The pin then mounts the disk on one node, and succeeds
+    only if none of the services listed after the mounts is running. A service that is down after repeated
+    failures is pinned in the same way. A pin never stops a service, so --on refuses one that is unhealthy but
+    still running.
 
-    If the node dies, no other node takes over: the role is blocked until you run `polity service unblock`.
-    After a boot the pin is still there, and the services wait for you to start them, or for `polity unpin`.
+    If the node dies, no other node takes over until you run `polity service unblock`. A pin survives a
+    reboot, after which the services stay stopped until you start them or run `polity unpin`.
     """
     check_choice(roles, is_all=is_all)
     if is_all and on is not None:

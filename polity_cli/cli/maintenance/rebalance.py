@@ -12,25 +12,26 @@ from polity_cli.maintenance.rebalance import Rebalance, SeatMove
 
 @click.command(
     cls=Command,
-    short_help="Move services home, and even out the rest.",
+    short_help="Move services to their preferred nodes, and spread the rest.",
     exits=(2, 3, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: a service has not come up on its new node, or the time is over",
-        6: "unknown: the quorum was lost meanwhile",
+        3: "a service did not come up on its new node, or the command timed out",
+        6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity rebalance --dry-run",
 )
-@click.option("--dry-run", is_flag=True, help="Show the moves, and make none.")
+@click.option("--dry-run", is_flag=True, help="Show the planned moves, without moving anything.")
 @with_options(timeout=TIMEOUT_S)
 def rebalance(dry_run: bool, options: Options) -> int:
-    """Move each service to the node that its --prefer names, and even out the others with the fewest moves.
+    """Move each service to its preferred node, and spread the other services evenly with the fewest moves.
 
-    Each move stops the service, and starts it on a standby that has just confirmed that it is fit. The next
-    move begins when the service has been up there for 5 s. If it fails there, the command waits until it is
-    up elsewhere, names the cause, and moves nothing more.
+    You set the preferred node with `polity service add --prefer`. Each move is a switchover: polity stops the
+    service, and starts it on a standby that has just confirmed that it can take over. The next move begins
+    when the service has been up for 5 seconds. If it fails to start, the command waits until it is up
+    elsewhere, reports the cause, and makes no more moves.
 
-    Services that are pinned, paused, blocked or not up stay, and the command says so. Exits with 0 when no
-    move is left. It is safe to interrupt the command, and to repeat it.
+    Services that are pinned, paused, blocked or not up are listed and left where they are. The command exits
+    with status 0 when nothing is left to move. It is safe to interrupt it and run it again.
     """
     work = Rebalance()
     with open_invocation("rebalance", options) as invocation:

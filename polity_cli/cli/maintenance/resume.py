@@ -15,9 +15,9 @@ from polity_cli.maintenance import pause
     short_help="Let a paused service or job run again.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: ROLE was pinned during its pause",
+        3: "ROLE was pinned while it was paused; run `polity unpin` first",
         4: "no node has ever held ROLE",
-        6: "unknown: run it again",
+        6: "outcome unknown: run the command again",
     },
     example="polity resume backup",
 )
@@ -25,9 +25,10 @@ from polity_cli.maintenance import pause
 @reason_option
 @with_options
 def resume(role: str, reason: str, options: Options) -> int:
-    """End the pause of ROLE. A standby starts; skipped slots are not made up for.
+    """Undo `polity pause`, so that the service or job ROLE can run again.
 
-    Exits with 0 also if ROLE was not paused.
+    A service starts on one of its standbys. A job does not catch up on the runs that it skipped. The command
+    also exits with status 0 if ROLE was not paused.
     """
     with open_invocation("resume", options) as invocation:
         session = invocation.connect()

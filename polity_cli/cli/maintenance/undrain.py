@@ -12,18 +12,19 @@ from polity_cli.maintenance import drain
 
 @click.command(
     cls=Command,
-    short_help="Let a drained node take work again.",
+    short_help="Let a drained node run services and jobs again.",
     exits=(2, 5, 6, 7, 8, 130),
-    meanings={6: "unknown: run it again"},
+    meanings={6: "outcome unknown: run the command again"},
     example="polity undrain db2",
 )
 @click.argument("node", required=False)
 @reason_option
 @with_options
 def undrain(node: str | None, reason: str, options: Options) -> int:
-    """Let NODE, by default this node, take roles again. No role moves back.
+    """Undo `polity drain`, so that NODE (default: this node) can run services and jobs again.
 
-    Exits with 0 also if NODE was not drained.
+    Services do not move back automatically; use `polity rebalance` for that. The command also exits with
+    status 0 if NODE was not drained.
     """
     with open_invocation("undrain", options) as invocation:
         session = invocation.connect()

@@ -11,25 +11,26 @@ from polity_cli.maintenance.pin import Unpinning
 
 @click.command(
     cls=Command,
-    short_help="Let pinned services move again.",
+    short_help="Turn failover back on for pinned services.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     meanings={
-        3: "no: a holder has not confirmed the end of its pin",
+        3: "the service's node has not confirmed that the pin is removed",
         4: "no node has ever held ROLE",
-        6: "unknown: the quorum was lost meanwhile",
+        6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity unpin --all",
 )
 @click.argument("roles", nargs=-1, metavar="[ROLE]...")
-@click.option("--all", "is_all", is_flag=True, help="End every pin.")
+@click.option("--all", "is_all", is_flag=True, help="Unpin all pinned services.")
 @with_options(timeout=TIMEOUT_S)
 def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
-    """Undo `polity pin`. Members that run are left alone, and stopped members start on the same node.
+    """Undo `polity pin`, and turn failover back on.
 
-    A role that was pinned during a pause returns to that pause, so all its members stop.
+    Running units are left alone, and stopped units are started on the same node. A service that was pinned
+    while it was paused becomes paused again, so all of its resources are stopped.
 
-    Exits with 0 once checks, lease and fence are in force again. After any other result, do not rely on the
-    pin any more.
+    The command exits with status 0 once the health checks, the lease and the fence apply again. After any
+    other result, do not assume that the service is still pinned.
     """
     check_choice(roles, is_all=is_all)
     work = Unpinning(roles)

@@ -14,13 +14,18 @@ from polity_cli.units.setup import reloading
     cls=Command,
     short_help="Switch to the installed version without stopping services.",
     exits=(2, 3, 8, 130),
-    meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
+    meanings={
+        3: "a supervisor could not be replaced, and keeps running its service with the old version",
+        8: ("you are not root, or systemd is not running"),
+    },
     example="polity upgrade",
 )
 def upgrade() -> int:
-    """Run this after `pip install --upgrade`, on one node at a time. Debian's package does it for you.
+    """Switch this node to the installed version of polity, without stopping services.
 
-    It replaces the supervisors as `polity service reload` does, and then restarts the agent.
+    Run this after `pip install --upgrade`, on one node at a time. The Debian package runs it for you. The
+    command reloads the supervisor process of each service, as `polity service reload` does, and then restarts
+    `polity agent`.
     """
     with open_invocation("upgrade", Options()) as invocation:
         invocation.interruption.end_at_once()

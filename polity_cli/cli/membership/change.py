@@ -26,10 +26,12 @@ def _with_change_options(function: F) -> F:
         click.option(
             "--even-if-it-blocks",
             is_flag=True,
-            help="Make the change even if too few of the new voters answer: NOTHING can be decided until "
-            "more do.",
+            help="Make the change even if too few of the new voters answer. The cluster then has NO QUORUM "
+            "until more of them do.",
         ),
-        click.option("-n", "--dry-run", is_flag=True, help="Only show the effect of the change."),
+        click.option(
+            "-n", "--dry-run", is_flag=True, help="Show what would change, without changing anything."
+        ),
     ):
         function = option(function)
     return function
@@ -40,10 +42,10 @@ def _with_change_options(function: F) -> F:
 @_with_change_options
 @with_options(timeout=60.0)
 def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Make nodes voters.
+    """Add nodes to the voter list.
 
-    Each node must answer as a voter. If a node is enrolled but lost its ledger, its new voter replaces its
-    old voter.
+    Each node must be reachable and set up to vote, for example with `polity agent --vote`. You can also use
+    this command to restore the vote of a node that has lost its ledger.
     """
     with open_invocation("voters add", options) as invocation:
         status = _ask_voters(invocation, awaited=nodes)
@@ -56,9 +58,9 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
 @_with_change_options
 @with_options(timeout=60.0)
 def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Remove nodes from the list of voters. They no longer vote, but keep their roles.
+    """Remove nodes from the voter list. They stop voting, but keep the roles that they hold.
 
-    Remove the voters' tag from these nodes first, or agents and hooks will add them again.
+    First remove the Serf tag polity=voter from these nodes, or polity adds them again automatically.
     """
     with open_invocation("voters remove", options) as invocation:
         status = _ask_voters(invocation)
@@ -73,9 +75,9 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
 @_with_change_options
 @with_options(timeout=60.0)
 def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Replace the voter of NODE with the voter of BY, in one change.
+    """Replace the voter NODE with the node BY, in a single change.
 
-    Without BY, the new voter of NODE replaces its old voter: use this if NODE has lost its ledger.
+    If NODE has lost its ledger, omit BY. NODE then votes again with its new ledger.
     """
     new = by or node
     with open_invocation("voters replace", options) as invocation:
@@ -89,15 +91,17 @@ def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, o
     "--percent",
     type=Percent(50, 100),
     metavar="P",
-    help="A quorum is more than P percent of the voters.",
+    help="Require more than P percent of the voters for a quorum.",
 )
-@click.option("--min-votes", type=click.IntRange(1, 255), metavar="N", help="Minimum votes in a quorum.")
+@click.option(
+    "--min-votes", type=click.IntRange(1, 255), metavar="N", help="Require at least N votes for a quorum."
+)
 @_with_change_options
 @with_options(timeout=60.0)
 def rule(
     percent: float | None, min_votes: int | None, dry_run: bool, even_if_it_blocks: bool, options: Options
 ) -> int:
-    """Change how many votes are a quorum. A setting that you leave out keeps its current value."""
+    """Change how many votes a quorum requires. A setting that you omit keeps its current value."""
     if percent is None and min_votes is None:
         raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
     with open_invocation("voters rule", options) as invocation:
@@ -110,10 +114,11 @@ def rule(
 @_with_change_options
 @with_options(timeout=60.0)
 def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
-    """Make the list of voters match the cluster, and finish an interrupted change.
+    """Update the voter list to match the cluster, and finish any interrupted change.
 
-    Adds all members with the voters' tag that answer, and removes nodes that left Serf. Failed nodes stay
-    voters, because they may come back; `polity voters remove` removes them.
+    The command adds all reachable nodes that have the Serf tag polity=voter, and removes nodes that have left
+    Serf. Failed nodes stay on the list, because they may come back. To remove one, use `polity voters
+    remove`.
     """
     with open_invocation("voters sync", options) as invocation:
         status = _ask_voters(invocation)

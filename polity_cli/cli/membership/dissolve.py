@@ -22,15 +22,19 @@ from polity_cli.membership.dissolve import Inventory, rows
     exits=(2, 6, 7, 8, 130),
     example="polity dissolve --yes",
 )
-@click.option("--yes", is_flag=True, help="Leave the polity. Without this, only show what would be lost.")
+@click.option(
+    "--yes", is_flag=True, help="Leave the cluster. Without this option, only show what would be lost."
+)
 @with_options
 def dissolve(yes: bool, options: Options) -> int:
-    """Take this node out of its polity for good, because two polities have met in one cluster.
+    """Permanently take this node out of its polity cluster, so that it can join another one.
 
-    First shows the roles of the polity. With --yes, the command writes the roles to a file, keeps
-    the old ledger beside that file, and gives this node a new voter that belongs to no polity. No restart is
-    needed. Do this on each node of the polity that you are giving up, then run `polity voters sync` on a node
-    of the other polity.
+    Use this if two separately bootstrapped clusters were joined by mistake, or on the other nodes after
+    `polity voters rescue`. Without --yes, the command only shows the roles that would be lost.
+
+    With --yes, it saves a list of the roles and a copy of the ledger, and resets this node so that it belongs
+    to no cluster. No restart is needed. Run it on each node of the cluster that you are giving up, and then
+    run `polity voters sync` on a node of the cluster that you are keeping.
     """
     with open_invocation("dissolve", options) as invocation:
         session = invocation.connect()

@@ -27,7 +27,7 @@ from polity_cli.units.tie import ManagedService
     "--expect",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Refuse to found with fewer voters [default: --min-votes, but at least 3].",
+    help="Refuse to bootstrap with fewer than N voters [default: --min-votes, but at least 3].",
 )
 @click.option(
     "--percent",
@@ -35,14 +35,14 @@ from polity_cli.units.tie import ManagedService
     default=50.0,
     show_default=True,
     metavar="P",
-    help="A quorum is more than P percent of the voters; P is at least 50.",
+    help="Require more than P percent of the voters for a quorum. P must be at least 50.",
 )
 @click.option(
     "--min-votes",
     type=click.IntRange(1, 255),
     default=3,
     metavar="N",
-    help="Minimum votes in a quorum [default: see above].",
+    help="Require at least N votes for a quorum [default: see above].",
 )
 @with_options
 @click.pass_context

@@ -19,13 +19,18 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
 
 @click.command(cls=Command, exits=(2, 8), example="polity voters rescue --show")
 @click.option(
-    "--show", is_flag=True, help="Only show the content of this ledger, to compare it with other ledgers."
+    "--show",
+    is_flag=True,
+    help="Only show what this node's ledger contains, so that you can compare the survivors.",
 )
 @click.option(
     _FLAG, "confirmed", is_flag=True, help="Confirm the rescue. Nothing changes without this option."
 )
 @click.option(
-    "--also", multiple=True, metavar="ROLE", help="A role that was used but is missing in this ledger."
+    "--also",
+    multiple=True,
+    metavar="ROLE",
+    help="Include a role that was in use but is missing from this ledger. May be repeated.",
 )
 @click.option(
     "--jump",
@@ -33,9 +38,11 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
     default=TERM_JUMP,
     show_default=True,
     metavar="N",
-    help="By how much to raise terms: more than the number of terms that this ledger may have missed.",
+    help="Raise each term by N, which must exceed the number of terms that this ledger may have missed.",
 )
-@click.option("--node", metavar="NAME", help="The node whose ledger to use, if the directory has several.")
+@click.option(
+    "--node", metavar="NAME", help="Use the ledger of this node, if the state directory contains several."
+)
 @json_option
 @with_location(needs_agent=False)
 def rescue(
@@ -47,18 +54,33 @@ def rescue(
     as_json: bool,
     location: Location,
 ) -> int:
-    """Make this node the only voter, after a majority of the voters is lost FOR EVER.
+    """Rebuild the cluster from this node after a majority of the voters is PERMANENTLY lost.
 
-    This is the last resort: decisions that only the lost voters knew are lost. The command uses this node's
-    ledger alone and contacts no other node. The node becomes the only voter of a new polity and keeps
-    all roles that it knows, each in a much higher term. The old ledger and a record of the rescue are kept.
+    This is a last resort. The node becomes the only voter of a new cluster, using only its own ledger, so any
+    decisions that it missed are lost. It keeps the roles that it knows, with much higher terms. The old
+    ledger and a record of the rescue are saved.
 
-    Never do this if the lost voters may come back. They would continue as the old polity, and a role could
-    have a holder in each polity. Commands that meet voters of both polities stop with exit code 8.
+    Never do this if the lost voters may come back. They would continue as the old cluster, and a role could
+    have a holder in each (split brain). Commands that reach voters of both clusters exit with status 8. If
+    nodes share a disk, first power off every node that may still have it mounted. Then follow these steps:
 
-    Rescue the survivor with the newest ledger: run this with --show on each survivor, and compare electorate,
-    roles and terms. Afterwards, move the ledgers of all other nodes away; `polity voters add` then adds the
-    nodes.
+    1. Run `polity voters rescue --show` on each surviving voter. Choose the one with the highest voter list
+    version, then the highest terms, then the highest ballots.
+
+    2. Wait until all leases have expired, by default one minute after the quorum was lost. On the other
+    survivors, stop any pinned service with `systemctl restart polity-service@NAME`.
+
+    3. On the chosen node, run this command with --i-know-that-decisions-may-be-lost. Add --also for each role
+    that only another survivor showed.
+
+    4. Run `polity dissolve --yes` on every other node that has a ledger, and then `polity voters sync` on the
+    chosen node. The minimum quorum is now 1; raise it with `polity voters rule` when there are enough voters.
+
+    5. Check `polity roles`. Free the roles of lost nodes with `polity recall`, after `polity unpin` if they
+    are pinned.
+
+    6. When no old ledger is in use, move the record of the rescue away to clear the warning in `polity
+    doctor`.
     """
     with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
         if show and confirmed:

@@ -36,13 +36,16 @@ from polity_cli.transport.port import ANSWER_S
 @with_options
 @click.pass_context
 def voters(context: click.Context, watch: bool, options: Options) -> int:
-    """Show the voters, which of them answer, the quorum, and how many voters may still fail.
+    """Show the voters, which of them answer, the quorum, and how many more voters may fail.
 
-    Each line shows a node, its status in Serf, and whether its voter answers. Nodes with the voters' tag that
-    are not enrolled are listed too; their votes do not count. While the electorate changes, the table shows
-    which voters join and leave, and each decision needs a quorum of the old and of the new voters.
+    Voters are the nodes that decide elections, and the quorum is the number of votes that a decision needs.
+    Each line shows a node, its status in Serf, and whether it answers. Nodes that are set up to vote but are
+    not on the voter list are also shown; their votes do not count. While the list is changing, the table
+    shows which voters are joining and leaving, and each decision needs a quorum of both the old and the new
+    voters.
 
-    Exits with 0 even if there is no quorum (`has_quorum` in JSON), and with 5 if no voter answers.
+    The command exits with status 0 even if there is no quorum (see `has_quorum` with --json), and with status
+    5 if no voter answers.
     """
     if context.invoked_subcommand is not None:
         if any(

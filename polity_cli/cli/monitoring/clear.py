@@ -18,24 +18,23 @@ from polity_cli.wire.report import WorkReport
 
 @click.command(
     cls=Command,
-    short_help="Count a node as fit again after a failed start of ROLE.",
+    short_help="Clear a recorded failure after you have fixed its cause.",
     exits=(2, 7, 8, 130),
-    meanings={8: "an agent has not answered"},
+    meanings={8: "`polity agent` did not answer on a node"},
     example="polity clear web --node db2",
 )
 @click.argument("role")
-@click.option("--node", metavar="NODE", help="Clear only this node [all living nodes].")
+@click.option("--node", metavar="NODE", help="Clear the failure only on this node [default: all live nodes].")
 @with_options
 def clear(role: str, node: str | None, options: Options) -> int:
-    """Have nodes forget a failed start of ROLE, after you have corrected its cause.
+    """Clear the record of a failed start of ROLE, after you have fixed the cause.
 
-    A node on which a service has failed to start counts as unfit: other standbys go first, and a drain does
-    not rely on that node. A start that succeeds there clears the failure too. For a job in a crontab, the
-    nodes forget which cron line they have seen, until the line runs again.
+    A node on which a service failed to start is marked `unfit`: other standbys are tried first, and a drain
+    does not rely on it. A successful start on that node also clears the mark. For a job in a crontab, this
+    command makes the nodes forget its schedule until it next runs.
 
-    It also ends the error that two nodes had a disk mounted, so check the file system first.
-
-    This starts and stops nothing.
+    The command also clears the error that two nodes had the same disk mounted, so check the file system
+    first. It does not start or stop anything.
     """
     check_role(role)
     with open_invocation("clear", options) as invocation:

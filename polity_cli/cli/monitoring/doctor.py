@@ -14,16 +14,17 @@ from polity_cli.errors import SerfError, Unfit
 
 @click.command(
     cls=Command,
-    short_help="Check this node, and say how to repair it.",
+    short_help="Check this node, and suggest how to fix any problems.",
     exits=(2, 7, 8),
     example="polity doctor",
 )
 @json_option
 @with_location
 def doctor(as_json: bool, location: Location) -> int:
-    """Check this node, and say what to do about each problem.
+    """Check this node's configuration, Serf agent, voter, services and jobs, and suggest fixes.
 
-    Exits with 0 if no check fails, with 7 if the Serf agent has a problem, and with 8 for any other problem.
+    The command exits with status 0 if no check fails, 7 if the Serf agent has a problem, and 8 for any other
+    problem.
     """
     with open_invocation("doctor", Options(as_json=as_json)) as invocation:
         findings = run_checks(location.settings)

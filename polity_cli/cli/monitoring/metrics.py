@@ -21,10 +21,11 @@ from polity_cli.system.disks import HUNG_S
 @click.option("--output", callback=from_home, metavar="FILE", help="Write to FILE, replacing it atomically.")
 @with_location
 def metrics(output: str | None, location: Location) -> int:
-    """Print the metrics that `polity agent` serves at /metrics, for nodes without an agent.
+    """Print the Prometheus metrics that `polity agent` serves at /metrics. Use this on nodes that do not run
+    it.
 
-    For the textfile collector of node_exporter, run this every minute. Exits with 0 even without a quorum;
-    `polity_has_quorum` is then 0.
+    For node_exporter's textfile collector, run the command every minute. It exits with status 0 even without
+    a quorum, in which case `polity_has_quorum` is 0.
     """
     settings = location.settings()
     client = Client(settings)

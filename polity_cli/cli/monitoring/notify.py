@@ -24,13 +24,13 @@ _RELOAD_S, _POLL_S = 5.0, 0.5
 
 @click.group(
     cls=CommandGroup,
-    short_help="Try the notifications.",
+    short_help="Test the notification settings.",
     exits=(2,),
     example="polity notify test",
     no_args_is_help=False,
 )
 def notify() -> None:
-    """With a table [notify] in polity.toml, the voters send a message when a problem begins or ends."""
+    """Test the notifications that the voters send when a problem begins or ends."""
 
 
 @notify.command(
@@ -38,16 +38,16 @@ def notify() -> None:
     cls=Command,
     short_help="Send a test message from this node.",
     exits=(2, 8, 130),
-    meanings={8: "the table [notify] is missing or invalid, or the delivery has failed"},
+    meanings={8: "the [notify] table is missing or invalid, or the delivery failed"},
     example="polity notify test",
 )
 @json_option
 @with_location
 def send_test(as_json: bool, location: Location) -> int:
-    """Send a test message as the table [notify] says, and call the heartbeat's URL if there is one.
+    """Send a test message using the [notify] settings, and call the heartbeat URL if one is set.
 
-    This command sends by itself, so it needs neither Serf nor a quorum. It warns if the agents would not
-    send.
+    The command sends the message itself, so it works without Serf or a quorum. It warns you if `polity agent`
+    would not send real notifications.
     """
     with open_invocation("notify test", Options(as_json=as_json, location=location)) as invocation:
         settings = invocation.settings

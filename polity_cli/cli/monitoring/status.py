@@ -31,28 +31,35 @@ def _explain_extra_arguments(role: str, *_: str) -> BadInput:
 
 @click.command(
     cls=Command,
-    short_help="Show whether all work is being done.",
+    short_help="Show the health of all services, jobs and nodes.",
     exits=(2, 3, 5, 7, 8, 130),
-    meanings={3: "no: work is not being done; with --strict, also a warning"},
+    meanings={3: "there is an error, such as a service that is down; with --strict, also a warning"},
     example="polity status --watch",
     explain_extra_arguments=_explain_extra_arguments,
 )
-@click.option("--strict", is_flag=True, help="Exit with 3 for a warning too.")
-@click.option("--all", "shows_all", is_flag=True, help="List all roles and nodes, even beyond one screen.")
-@click.option("--watch", is_flag=True, help="Show each change, until interrupted.")
+@click.option("--strict", is_flag=True, help="Also exit with status 3 if there are only warnings.")
+@click.option(
+    "--all",
+    "shows_all",
+    is_flag=True,
+    help="List all roles and nodes, even if they do not fit on one screen.",
+)
+@click.option("--watch", is_flag=True, help="Show the status again after each change, until interrupted.")
 @json_option
 @with_location
 def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: Location) -> int:
-    """Show whether all work is being done: problems first, then services, jobs and nodes.
+    """Show the health of the cluster: problems first, then services, jobs and nodes.
 
-    Work is not being done if a service is down, idle or fails again and again, or if a job failed, was cut
-    off or missed, or still runs at its next time. A warning means that the next failure may stop work: a
-    service has no fit standby, a node cannot write, the quorum has nothing to spare, or nodes differ.
+    An error means that something is not running as it should. For example, a service is down, idle or keeps
+    crashing, or a job failed, was interrupted, was missed, or is still running when its next run is due.
 
-    The verdict rests on what the voters have decided, and on what each node's agent reports. Of a node that
-    sends no report, nothing is known, and the last lines name that node.
+    A warning means that the next failure may cause an outage. For example, a service has no standby that can
+    take over, a node cannot write to its disk, no more voters may fail, or the configuration differs between
+    nodes.
 
-    Runs record by themselves what their role is. `polity forget ROLE` retires a service or a job.
+    The status is based on the voters' decisions and on the reports of `polity agent` on each node. Nodes that
+    send no report cannot be checked, and are listed at the end. Services and jobs appear automatically. To
+    remove one that you no longer use, run `polity forget ROLE`.
     """
     with open_invocation("status", Options(as_json=as_json, location=location)) as invocation:
         reader = Status(invocation.settings, is_once=not watch, client=invocation.client())

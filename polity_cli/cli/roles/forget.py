@@ -24,12 +24,13 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 @reason_option
 @with_options
 def forget(role: str, reason: str, options: Options) -> int:
-    """Remove a vacant ROLE from the lists: a retired service or job, or a mistyped name.
+    """Remove a vacant ROLE from all listings, for example a retired service or job, or a mistyped name.
 
-    `polity status` then no longer expects its work. If a node is elected into ROLE later, its terms, slots
-    and log continue. Exits with 3 if ROLE is held or pinned, and with 4 if there is no such role.
+    `polity status` then no longer expects it to run. If ROLE is used again later, its terms, slots and log
+    continue where they left off. The command exits with status 3 if ROLE is held or pinned, and 4 if there is
+    no such role.
 
-    Forgetting frees no space, because the voters must remember the last term of ROLE.
+    This frees no disk space, because the voters must remember the last term of every role.
     """
     check_role(role)
     with open_invocation("forget", options) as invocation:

@@ -26,11 +26,11 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     short_help="Protect a resource from the commands of former holders.",
     exits=(2, 3, 5, 8, 125, 126, 127, 130),
     meanings={
-        0: "yes: the term may pass; with CMD the exit code is CMD's own",
+        0: "the term was accepted; with CMD, polity exits with CMD's exit code",
         3: "refused: the guard has seen a higher term (see --conflict-exit-code)",
         5: "busy: another command is still running; nothing was started, so it is safe to retry",
         8: "the state file is damaged, was not written by the guard, or cannot be written",
-        125: "CMD cannot be started: this host lacks memory or processes",
+        125: "CMD cannot be started: not enough memory or processes",
         126: "CMD cannot be started: not executable",
         127: "CMD cannot be started: not found",
         130: "interrupted (128 + N if signal N killed CMD)",
@@ -39,7 +39,11 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     context_settings={"allow_interspersed_args": False},
 )
 @click.option(
-    "--state", callback=from_home, metavar="FILE", required=True, help="The file that keeps the highest term."
+    "--state",
+    callback=from_home,
+    metavar="FILE",
+    required=True,
+    help="The file that stores the highest term.",
 )
 @click.option(
     "--term",
@@ -70,10 +74,12 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     type=click.IntRange(1, 255),
     default=3,
     show_default=True,
-    help="The exit code of a refusal, in case CMD itself exits with 3.",
+    help="Exit with CODE if the term is refused. Useful if CMD itself can exit with status 3.",
 )
 @click.option("--show", is_flag=True, help="Only print the content of FILE.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object on stdout; not with CMD.")
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print one JSON object on stdout. Cannot be used with CMD."
+)
 @click.argument("command", metavar="[-- CMD...]", nargs=-1, type=click.UNPROCESSED)
 @click.pass_context
 def guard(
@@ -87,14 +93,17 @@ def guard(
     as_json: bool,
     command: tuple[str, ...],
 ) -> int:
-    """Run CMD unless the guard has seen a higher term before. This makes terms work as fencing tokens.
+    """Run CMD only if no higher term has been seen, so that a former leader cannot modify a resource.
 
-    FILE keeps the highest term that the guard has seen. The guard refuses a lower term with exit code 3. It
-    writes a higher term to disk, and waits until no other guarded command is running. So no two commands run
-    at once, and after a command has started, no command of a lower term starts. Only the guard may change
-    FILE, FILE.lock and FILE.running.
+    A role's term increases whenever its holder changes, so it works as a fencing token. Run the guard on the
+    host that has the resource. That host needs no Serf agent, and does not have to be in the cluster.
 
-    Without CMD the guard only checks and records the term. This host needs neither Serf nor a polity.
+    FILE stores the highest term seen so far. A lower term is refused with exit status 3. Otherwise the guard
+    records the term, waits for any other guarded command to finish, and starts CMD. Two commands therefore
+    never run at once, and once a command has started, no command with a lower term starts. Without CMD, the
+    guard only checks and records the term.
+
+    Do not edit or delete FILE, FILE.lock or FILE.running.
     """
     if show:
         given = [name for name in ("term", "role") if _is_on_command_line(ctx, name)]

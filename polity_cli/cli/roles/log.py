@@ -59,14 +59,15 @@ _PLAIN = {
 @cached_option
 @with_options
 def log(role: str, limit: int, cached: bool, options: Options) -> int:
-    """Show the history of ROLE, newest last. Each line has a term, its start, its holder and what happened.
+    """Show the history of ROLE, newest last. Each line shows a term, its start time, its holder and the
+    reason.
 
-    Lines without a term show when the work of a service was killed, restarted for a changed line, pinned,
-    unpinned, blocked or unblocked, and when a node stopped it for lack of a quorum.
+    Lines without a term are events of a service: it was killed, restarted after a configuration change,
+    pinned, unpinned, blocked, unblocked, or stopped because its node lost the quorum.
 
-    The list comes from a quorum of the voters. Times are taken from the voters' clocks and shown in the local
-    time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that is
-    still unhealthy. Exits with 4 if no node ever held ROLE.
+    The history is read from a quorum of the voters. Times come from the voters' clocks, and are shown in the
+    local time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that
+    is still unhealthy. The command exits with status 4 if no node has ever held ROLE.
     """
     check_role(role)
     with open_invocation("log", options) as invocation:

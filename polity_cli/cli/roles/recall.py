@@ -32,8 +32,9 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 def recall(role: str, holder: str | None, term: int | None, reason: str, options: Options) -> int:
     """Take ROLE from its holder and leave it vacant.
 
-    Exits with 0 if ROLE was held until now, with 4 if it was already vacant, and with 3 if --holder or --term
-    does not match or ROLE is pinned.
+    You can run this on any node, for example to free a role whose holder has died. The command exits with
+    status 0 if it freed ROLE, 4 if ROLE was already vacant, and 3 if ROLE is pinned or --holder or --term
+    does not match.
     """
     check_role(role)
     if holder is not None:

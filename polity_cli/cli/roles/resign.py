@@ -26,7 +26,7 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 )
 @click.argument("role")
 @click.option(
-    "--term", type=click.IntRange(min=1), metavar="N", help="Only if this node holds ROLE in this term."
+    "--term", type=click.IntRange(min=1), metavar="N", help="Act only if this node holds ROLE in this term."
 )
 @click.option(
     "--released",
@@ -39,9 +39,9 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 def resign(role: str, term: int | None, released: bool, seats: int, reason: str, options: Options) -> int:
     """Release ROLE, if this node holds it.
 
-    Exits with 0 if this node held ROLE until now, with 4 if it was already vacant, and with 3 if another node
-    holds it or --term does not match. With --max, this node gives back all its seats, and exits with 3 if
-    only other nodes hold seats. A pinned ROLE is refused with 3.
+    The command exits with status 0 if it released ROLE, 4 if ROLE was already vacant, and 3 if another node
+    holds it, it is pinned, or --term does not match. With --max, it releases all seats that this node holds,
+    and exits with status 3 if only other nodes hold seats.
     """
     check_seats(role, seats)
     if seats > 1 and term is not None:

@@ -28,7 +28,7 @@ from polity_cli.voter.ledger import Ledger
 def roles(cached: bool, watch: bool, options: Options) -> int:
     """List every role with its holder and term.
 
-    The quorum is asked about one role after the other, so the list is not a snapshot of a single moment.
+    The roles are read one after another, so the list is not a snapshot of a single moment.
     """
     with open_invocation("roles", options) as invocation:
         if cached:

@@ -10,21 +10,21 @@ from polity_cli.system.signals import StopSignal
 
 @click.command(
     cls=Command,
-    short_help="Carry out the configured failover once, without an agent.",
+    short_help="Run the configured failover once, without `polity agent`.",
     exits=(2, 7, 8, 130),
     example="polity succeed",
 )
 @with_location
 def succeed(location: Location) -> int:
-    """Manage the roles of the configuration as `polity agent` does, until they are settled.
+    """Perform any failover that is due for the [roles.NAME] tables in the configuration, and then exit.
 
-    For each [roles.NAME] table, this node stands for the role if it is vacant, and takes the role from a
-    holder that has been gone for `takeover_delay`. The command exits when each role is held by a live node or
-    needs nothing from this node.
+    `polity agent` does this continuously. For each table, this node requests the role if it is vacant, and
+    takes it over if the holder has been gone for `takeover_delay`. The command exits when each role is held
+    by a live node or needs nothing from this one.
 
-    The hook starts the same work when nodes join or leave, or a role becomes vacant. If you start the command
-    yourself, it observes the cluster for 5 seconds before it takes a role from a holder. Only one process per
-    node does this work: if an agent or another process is already doing it, the command exits at once.
+    On nodes that vote through polity-hook, the hook does the same when a node joins or leaves, or a role
+    becomes vacant. If you run the command yourself, it observes the cluster for 5 seconds before it replaces
+    a holder. It exits immediately if another process on this node is already managing failover.
     """
     settings = location.settings()
     if not settings.roles:

@@ -30,24 +30,24 @@ from polity_cli.system.clock import Deadline
 
 @click.command(
     cls=Command,
-    short_help="Give ROLE to another node, in one step.",
+    short_help="Move a role or a service to another node.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
     example="polity transfer primary --to db2 --reason 'kernel upgrade of db1'",
 )
 @click.argument("role")
-@click.option("--to", required=True, metavar="NODE", help="The new holder; Serf must show it alive.")
-@click.option("--force", is_flag=True, help="Transfer even if NODE is drained, or no run stands by there.")
+@click.option("--to", required=True, metavar="NODE", help="The new holder, which must be alive in Serf.")
+@click.option("--force", is_flag=True, help="Transfer even if NODE is drained or is not a standby for ROLE.")
 @click.option(
     "--until-up",
     is_flag=True,
-    help="Exit with 0 only when the service has been up on NODE for 5 s, and with 3 if it fails there. "
-    "Waits for up to an hour, or for --timeout.",
+    help="Wait until the service has been up on NODE for 5 seconds, and exit with status 3 if it fails "
+    "there. Waits for up to an hour, unless you set --timeout.",
 )
 @click.option(
     "--wait-for-jobs",
     is_flag=True,
-    help="Wait for running --with jobs of the service instead of interrupting them. Waits for up to an hour, "
-    "or for --timeout, and then exits with 3.",
+    help="Wait for the service's running --with jobs instead of interrupting them. Gives up with status 3 "
+    "after an hour, unless you set --timeout.",
 )
 @holder_option
 @term_option
@@ -64,18 +64,19 @@ def transfer(
     reason: str,
     options: Options,
 ) -> int:
-    """Move ROLE from its holder to another node, in one step.
+    """Move ROLE from its holder to another node, for example for a planned switchover.
 
-    ROLE is never vacant in between, so no other node can win it. Exits with 0 if NODE holds ROLE now, with 4
-    if ROLE was vacant, and with 3 if --holder or --term does not match or NODE is drained. If NODE already
-    held ROLE, --holder and --term are ignored. A pinned ROLE is refused with 3, also with --force.
+    ROLE is never vacant in between, so no third node can win it. A service or a `polity run` command is
+    stopped on the old holder before it starts on NODE. If a service does not start there, another standby
+    takes over. A running job that was added with --with is interrupted, with a warning.
 
-    If the old holder is running a command under `polity run`, that command is stopped first. Only then does a
-    waiting `polity run` on NODE start its command. If no run stands by on NODE, the transfer is refused with
-    exit code 2. If that cannot be known, as beside earlier versions of polity, it happens with a warning.
+    For a service or a `polity run` command, NODE must be a standby, or the transfer is refused with status 2.
+    If polity cannot check this, for example because some nodes run an earlier version, it continues with a
+    warning.
 
-    If NODE does not start a service, for example because it has just failed, another standby takes over. A
-    running job that was added with --with is interrupted, and named in a warning.
+    The command exits with status 0 if NODE now holds ROLE, and 4 if ROLE was vacant. It exits with status 3
+    if --holder or --term does not match, NODE is drained, or ROLE is pinned; --force does not override a pin.
+    If NODE already holds ROLE, --holder and --term are ignored.
     """
     check_unreserved(check_role(role))
     check_name(to, "node name", MAX_NODE_BYTES)

@@ -48,20 +48,24 @@ from polity_cli.watch.webhook import read_secrets
     "--since",
     metavar="ROLE=TERM",
     multiple=True,
-    help="Report only later terms of ROLE, unless FILE already has a term for ROLE.",
+    help="Report only the terms of ROLE after TERM, unless FILE already has a term for ROLE.",
 )
-@seconds_option("--every", 15.0, "How often to ask a quorum, even without an event.")
+@seconds_option("--every", 15.0, "How often to poll the voters, in case a Serf event was lost.")
 @click.option("--exec", "command", metavar="CMD", help="Run CMD in a shell for each change.")
-@seconds_option("--exec-timeout", 60.0, "Time limit after which CMD is killed and run again.")
+@seconds_option("--exec-timeout", 60.0, "Kill and retry CMD if it runs for longer than this.")
 @click.option("--webhook", metavar="URL", help="Post each change to URL.")
 @click.option(
-    "--webhook-secret-file", callback=from_home, metavar="FILE", help="The secret that signs the posts."
+    "--webhook-secret-file",
+    callback=from_home,
+    metavar="FILE",
+    help="Sign webhook requests with the secret in FILE.",
 )
 @seconds_option("--webhook-timeout", 10.0, "How long to wait for the webhook's answer.")
 @click.option(
     "--no-events",
     is_flag=True,
-    help="Only poll, as --every says. With hooks, Serf can crash if a listener to its events is killed.",
+    help="Only poll, and do not subscribe to Serf events. On nodes that use polity-hook, Serf can crash if "
+    "a subscriber is killed.",
 )
 @with_location
 def watch(
@@ -78,17 +82,17 @@ def watch(
     no_events: bool,
     location: Location,
 ) -> int:
-    """Report who holds each ROLE (default: all roles), and report it again after each change.
+    """Report the holder of each ROLE (default: all roles) now, and again whenever it changes.
 
-    The first report is the current state. Each change is reported at least once, in the order of the role's
-    terms, and only after a quorum has confirmed it. No term is left out while the voters remember it.
+    Each change is reported at least once, in order for each role, and only after a quorum has confirmed it.
+    No term is skipped as long as the voters still have it in their history.
 
-    With --state, --exec or --webhook the watcher resumes where it stopped, even after `kill -9`. Without
-    --state, it keeps FILE in the state directory.
+    With --state, --exec or --webhook, a restarted watcher resumes where it stopped, even after `kill -9`. If
+    you omit --state, it saves its progress in the state directory.
 
-    CMD has POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if vacant), POLITY_HOLDER_ADDRESS,
-    POLITY_HOLDER_TAGS (JSON) and POLITY_NODE in its environment. CMD is retried until it exits with 0. URL
-    receives signed JSON, which is sent again until URL answers with 2xx.
+    CMD receives the environment variables POLITY_ROLE, POLITY_TERM, POLITY_HOLDER (empty if the role is
+    vacant), POLITY_HOLDER_ADDRESS, POLITY_HOLDER_TAGS (JSON) and POLITY_NODE. It is retried until it exits
+    with status 0. A webhook receives signed JSON, and is retried until it responds with a 2xx status.
     """
     for role in roles:
         check_role(role)

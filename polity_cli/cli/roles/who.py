@@ -47,7 +47,7 @@ _UNKNOWN = {
 
 
 @click.command(
-    short_help="Show who holds a role, and who stands by.",
+    short_help="Show the holder of a role, and its standbys.",
     cls=Command,
     exits=(2, 4, 5, 7, 8, 130),
     example='ssh -- "$(polity who -q primary)" uptime',
@@ -59,11 +59,12 @@ _UNKNOWN = {
 @click.option("--address", is_flag=True, help="Print only the holder's IP address in Serf.")
 @with_options
 def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options: Options) -> int:
-    """Show the holder of ROLE, as decided by a quorum, and the nodes that stand by.
+    """Show which node holds ROLE, as confirmed by a quorum, and which nodes are standbys.
 
-    Exits with 0 if a node holds ROLE. Exits with 4 if ROLE is vacant or paused, and then prints nothing to
-    stdout. Unless stdout is a terminal, the nodes that stand by go to stderr; scripts find them in --json.
-    With --max, each held seat has a line, and the exit code is 4 if all seats are vacant.
+    The command exits with status 0 if a node holds ROLE. If ROLE is vacant or paused, it exits with status 4
+    and prints nothing to stdout. Standbys are printed to stderr unless stdout is a terminal; in scripts, use
+    --json to read them. With --max, the command prints a line for each held seat, and exits with status 4 if
+    all seats are vacant.
     """
     check_seats(role, seats)
     quiet = quiet or address

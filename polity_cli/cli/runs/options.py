@@ -29,8 +29,12 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             metavar="'COMMAND'",
             help=f"A shell command that checks the health of {work}. Exit code 0 means healthy.",
         ),
-        seconds_option("--health-interval", _DOCKER.interval_s, "The pause before each health check."),
-        seconds_option("--health-timeout", _DOCKER.timeout_s, "A check that takes longer has failed."),
+        seconds_option("--health-interval", _DOCKER.interval_s, "How long to wait before each health check."),
+        seconds_option(
+            "--health-timeout",
+            _DOCKER.timeout_s,
+            "Count a health check as failed if it takes longer than this.",
+        ),
         click.option(
             "--health-retries",
             type=click.IntRange(min=1),
@@ -45,7 +49,7 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             metavar="SECONDS",
             default=_DOCKER.start_period_s,
             show_default=True,
-            help="Failures in this time after the start do not count, until a check succeeds.",
+            help="Ignore failed checks for this long after the start, or until a check succeeds.",
         ),
     )
 

@@ -81,13 +81,16 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
     meanings={
         0: "CMD succeeded. If CMD fails, polity exits with CMD's code",
-        3: "CMD did not start: ROLE is taken or paused, the slot is used, or this node is drained or unfit",
+        3: (
+            "CMD did not start: ROLE is held or paused, the scheduled run has already happened, or this "
+            "node is drained or not eligible"
+        ),
     },
     example="polity run backup --slot '0 3 * * *' -- run-backup",
 )
 @click.argument("role")
 @click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
-@click.option("--keep", is_flag=True, help="Keep ROLE after CMD has ended.")
+@click.option("--keep", is_flag=True, help="Keep ROLE after CMD exits.")
 @max_option
 @click.option(
     "--conflict-exit-code",
@@ -95,8 +98,8 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="CODE",
     default=3,
     show_default=True,
-    help="The exit code if another node holds ROLE. With 0, polity also prints nothing, unless the "
-    "holder is gone or no node runs the slot.",
+    help="Exit with CODE if another node holds ROLE. With 0, polity also prints nothing, unless the holder "
+    "is gone or no node performs the scheduled run.",
 )
 @click.option(
     "--report", callback=from_home, metavar="FILE", help="Write the result to FILE, as one JSON object."
@@ -105,12 +108,13 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     "--slot",
     "line",
     metavar="'CRON LINE'",
-    help="Run CMD once in the whole cluster for the latest time of this cron line, such as '0 3 * * *'.",
+    help="Run CMD only once in the cluster for the latest time in this cron schedule, such as '0 3 * * *'. "
+    "Each scheduled time is called a slot.",
 )
 @click.option(
     "--slot-id",
     metavar="ID",
-    help="Like --slot, with an ID of your own. Each ID must come after the last, like dates: 2026-11-24.",
+    help="Like --slot, but with your own ID, such as 2026-11-24. Each ID must sort after the previous one.",
 )
 @click.option(
     "--retries",
@@ -118,7 +122,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="N",
     default=0,
     show_default=True,
-    help="With a slot: if CMD fails or its node dies, start it up to N more times, on other nodes first.",
+    help="With a slot: if CMD fails or its node dies, retry up to N times, preferably on other nodes.",
 )
 @click.option(
     "--retry-delay",
@@ -126,19 +130,19 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="DURATION",
     default=60,
     show_default=True,
-    help="The time between a failure and the next attempt.",
+    help="How long to wait after a failure before the next attempt.",
 )
 @click.option(
     "--rerun",
     is_flag=True,
-    help="With a slot: make one more attempt now, unless the latest has succeeded or still runs.",
+    help="With a slot: make another attempt now, unless the latest one succeeded or is still running.",
 )
 @click.option(
     "--start-within",
     type=Seconds(),
     metavar="DURATION",
     callback=_duration,
-    help="With --slot: start no attempt later than this after the slot's time, such as 2h.",
+    help="With --slot: do not start an attempt more than this long after the scheduled time, for example 2h.",
 )
 @click.option(
     "--wait-for",
@@ -152,13 +156,13 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     type=SecondsRange(1, 86_400),
     metavar="SECONDS",
     callback=whole_seconds,
-    help="How soon another node may take over if this node dies. Sets --check, --grace and --kill-grace. "
-    "A lease below 10 seconds needs nodes with agents, not hooks [default: 51].",
+    help="How soon another node may take over if this node dies. Sets --check, --grace and --kill-grace. A "
+    "lease below 10 seconds requires `polity agent` on the nodes [default: 51].",
 )
 @click.option(
     "--take-over/--no-take-over",
     default=None,
-    help="Take ROLE from a holder whose lease is over [default: on with --lease or a slot].",
+    help="Take ROLE over from a holder whose lease has expired [default: on with --lease or a slot].",
 )
 @click.option(
     "--stop-signal",
@@ -168,17 +172,15 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     callback=_signal,
     help="The signal that asks CMD to stop.",
 )
-@seconds_option(
-    "--check", 5.0, "How often to renew the lease, and ask a quorum whether this node still holds ROLE."
-)
+@seconds_option("--check", 5.0, "How often to renew the lease and confirm that this node still holds ROLE.")
 @seconds_option("--grace", 30.0, "How long CMD may keep running without a confirmation from a quorum.")
-@seconds_option("--kill-grace", 10.0, "The time between the stop signal and KILL.")
+@seconds_option("--kill-grace", 10.0, "How long to wait after the stop signal before sending SIGKILL.")
 @click.option(
     "--max-runtime",
     type=Seconds(),
     metavar="DURATION",
     callback=_duration,
-    help="Stop CMD after this time, such as 2h, and exit with 124.",
+    help="Stop CMD after this time, such as 2h, and exit with status 124.",
 )
 @click.option(
     "--linger",
@@ -186,20 +188,21 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     metavar="DURATION",
     default=int(LINGER_S),
     show_default=True,
-    help="With a slot: how long processes that CMD leaves behind may work on. If polity then has to end "
-    "them, `polity status` warns. With 0 it ends them at once, and status says nothing.",
+    help="With a slot: how long background processes may keep running after CMD exits. If polity has to "
+    "stop them, `polity status` shows a warning. With 0, they are stopped immediately, without a warning.",
 )
-@health_options("CMD", "and exit with 123")
+@health_options("CMD", "and exit with status 123")
 @click.option(
     "--no-new-privileges",
     is_flag=True,
-    help="Keep CMD from using sudo and the like, so that polity can always end it. No effect for root.",
+    help="Prevent CMD from gaining privileges, for example with sudo, so that polity can always stop it. "
+    "Has no effect for root.",
 )
 # The default. Units that were written for earlier versions still pass it.
 @click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
 @reason_option
 @with_options(
-    wait="Stand by in a queue until this node wins ROLE. --timeout then limits only each election.",
+    wait="Wait as a standby until this node acquires ROLE. --timeout then applies to each election.",
     has_json=False,
 )
 def run(
@@ -233,25 +236,26 @@ def run(
     reason: str,
     options: Options,
 ) -> int:
-    """Win ROLE, run CMD, and give ROLE back when CMD has ended. Give the same line on each node.
+    """Acquire ROLE, run CMD, and release ROLE when CMD exits. Run the same command on each node.
 
     \b
-    A lock: CMD never runs on two nodes at once.
+    As a distributed lock, so that CMD never runs on two nodes at once:
       polity run reindex -- run-reindex
-    A service: the other nodes stand by, and take over if the holder dies.
+    As a service that fails over to a standby if its node dies:
       polity run web --wait --lease 3 -- run-web
-    A job in a crontab: CMD runs once for each time of the schedule.
+    In a crontab, so that only one node runs CMD at each scheduled time:
       polity run backup --slot '0 3 * * *' -- run-backup
 
-    CMD must stay in the foreground. It gets polity's signals, and the variables POLITY_ROLE, POLITY_NODE,
-    POLITY_TERM, POLITY_SEAT and, with a slot, POLITY_SLOT and POLITY_ATTEMPT.
+    CMD must stay in the foreground. polity forwards signals to it, and sets the environment variables
+    POLITY_ROLE, POLITY_NODE, POLITY_TERM and POLITY_SEAT. With a slot, it also sets POLITY_SLOT and
+    POLITY_ATTEMPT.
 
-    If this node loses ROLE or the quorum, polity stops CMD and its child processes before another node
-    starts. That also holds if polity itself is killed. Unless root runs polity, it cannot stop processes of
-    other users, such as those that CMD starts by sudo.
+    If this node loses ROLE or the quorum, CMD and its child processes are stopped before another node starts,
+    even if polity itself is killed. Unless polity runs as root, it cannot stop other users' processes, such
+    as those that CMD starts with sudo.
 
-    A run obeys only_if and priority in this node's table [roles.ROLE]. It never takes over a role that
-    another node holds by `polity elect` or --keep.
+    The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
+    over a role that another node holds through `polity elect` or --keep.
     """
     with run_report.of_failure(report, role):
         terminal.log_to_terminal()

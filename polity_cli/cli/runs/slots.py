@@ -29,9 +29,9 @@ _TENURES_PER_SLOT = 8
 
 @click.command(
     cls=Command,
-    short_help="List the latest runs of a job, and how each ended.",
+    short_help="List the latest runs of a job, and their results.",
     exits=(2, 3, 4, 5, 7, 8, 130),
-    meanings={3: "no: the latest slot was missed, was cut off, or failed"},
+    meanings={3: "the latest run was missed, was interrupted, or failed"},
     example="polity slots backup --slot '0 3 * * *'",
 )
 @click.argument("role")
@@ -48,16 +48,18 @@ _TENURES_PER_SLOT = 8
     "--slot",
     "line",
     metavar="'CRON LINE'",
-    help="List only this cron line's slots, and also those in which its command did not start.",
+    help="List only the runs of this cron schedule, including those that were missed.",
 )
 @with_options
 def slots(role: str, count: int, line: str | None, options: Options) -> int:
-    """List the latest slots of ROLE, newest last: when and where each command started, and how it ended.
+    """List the latest scheduled runs (slots) of ROLE, newest last, with their start time, node and result.
 
-    The list comes from a quorum of the voters, so this works on any node. With --slot it also shows the
-    scheduled times that were missed; a time counts as missed after five minutes. For monitoring, the exit
-    code is 0 if the command of the latest slot exited with 0 or is running, or if the role was paused. A slot
-    has a line for each attempt of --retries or --rerun, and its last attempt counts.
+    The list is read from a quorum of the voters, so you can run this on any node. With --slot, it also shows
+    missed runs; a run counts as missed five minutes after its scheduled time. Each attempt made by --retries
+    or --rerun has its own line, and the last attempt determines the result.
+
+    For monitoring, the command exits with status 0 if the latest run succeeded, is still running, or was
+    skipped because the role was paused.
     """
     check_role(role)
     due = [] if line is None else due_slots(line, count)

@@ -14,22 +14,24 @@ from polity_cli.units.tie import tie_of_role
 
 @click.command(
     cls=Command,
-    short_help="Start a role on this node's stale copy of a mirrored disk.",
+    short_help="Start a service on an outdated DRBD replica, losing data.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
-        3: "no: another node may still run ROLE, or the voters have not confirmed the change",
-        8: "no systemd, not root, or this node has no complete copy",
+        3: "another node may still be running ROLE, or the voters did not confirm the change",
+        8: "you are not root, systemd is not running, or this node has no complete copy of the data",
     },
     example="polity service accept-loss db",
 )
 @click.argument("role")
-@click.option("--yes", is_flag=True, help="Really do it.")
+@click.option("--yes", is_flag=True, help="Accept the data loss. Without this option, nothing is changed.")
 @with_options
 def accept_loss(role: str, yes: bool, options: Options) -> int:
-    """Let ROLE start on this node, although its half of the mirror may lack confirmed writes.
+    """Allow the service ROLE to start on this node, even though its DRBD replica may be missing recent
+    writes.
 
-    Do this only if the node with the current copy will not return in time, and switch that node off first.
-    If it does return, its copy is overwritten. Without --yes this only says what would be lost.
+    Do this only if the node with the latest data will not come back in time, and power that node off first.
+    If it comes back later, its data is overwritten. Without --yes, the command only reports what would be
+    lost.
     """
     with open_invocation("service accept-loss", options) as invocation:
         check_role(role)

@@ -62,11 +62,14 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
 
 @click.command(
     cls=Command,
-    short_help="Run units and addresses only while this node holds their role.",
+    short_help="Add a highly available service on this node, or change it.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
-        3: "no: the line needs a restart, and the service is pinned",
-        8: "no systemd, not root, no usable fence, or the service does not come up or stay up",
+        3: "the change requires a restart, but the service is pinned",
+        8: (
+            "you are not root, systemd is not running, the fence is unusable, or the service does not come "
+            "up or stay up"
+        ),
     },
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
@@ -75,7 +78,8 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     "--drop",
     metavar="UNIT",
     multiple=True,
-    help="A member that this line leaves out on purpose. It is stopped and untied. May be repeated.",
+    help="Confirm that UNIT is no longer part of the service. polity stops it and no longer manages it. May "
+    "be repeated.",
 )
 @click.option(
     "--timeout",
@@ -87,7 +91,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     help="How long to wait for the voters, and for the service to come up. A slower start continues.",
 )
 @dry_run_option
-@click.option("-v", "--verbose", is_flag=True, help="After the result, name the files that were written.")
+@click.option("-v", "--verbose", is_flag=True, help="Also list the files that were written.")
 @json_option
 @with_location
 def add(
@@ -100,31 +104,32 @@ def add(
     as_json: bool,
     location: Location,
 ) -> int:
-    """Run services and mounts only while this node holds their role. Give the same line on each node.
+    """Run systemd units on one node at a time, with failover. Run the same command on each node.
 
-    The units start in the order given, and stop in reverse. If one fails, or is stopped on the holder, the
-    role moves on; a restart keeps the role. The next node starts once this node has seen that all members are
-    gone. Name a shared disk as a member, or nothing keeps two nodes from mounting it:
+    Each UNIT is a service or a mount. They start in the order given, and stop in reverse order. If one of
+    them fails or is stopped, the whole group fails over; restarting a unit does not cause a failover. The
+    next node starts once this node has confirmed that everything has stopped. Always include the mount of a
+    shared disk, or nothing prevents two nodes from mounting it:
 
     \b
       polity service add srv-data.mount postgresql@15-main --fence disk
 
-    This writes a drop-in for each UNIT, and the unit polity-service@NAME, which stands by from now on and
-    after each boot. On a node without the role, starting a UNIT does nothing. Its sockets, and units with
-    BindsTo= and After= on it, move with it.
+    polity writes a drop-in for each UNIT, and enables the supervisor polity-service@NAME, which starts the
+    units when this node holds their role. On other nodes, starting a UNIT has no effect. A unit's sockets
+    move with it, as do units that have both BindsTo= and After= on it.
 
-    Units that run already keep running, unless another node has the role: so begin on the node where they
-    run. A second `add` replaces all options. Checks, times, the lease and addresses change without a stop. If
-    a change needs a restart, the command says so, also with --dry-run. Where the service is up, a new
-    --health-cmd runs once, and the line is refused if it fails. So give a new check to the holder first.
+    If the units are already running, add the service on that node first. They keep running unless another
+    node holds the role. The command succeeds when the service has been up for 5 seconds, or when this node is
+    a standby. It is not an error if the service is still starting after --timeout.
 
-    The command succeeds when the service has been up for 5 seconds, or when this node is a standby. A service
-    that is still starting after --timeout is not an error. If a running service fails after a change to its
-    units, addresses or fence, polity restores the previous definition.
+    To change a service, run `add` again with all of its options. Health checks, timeouts, the lease and
+    virtual IPs change without a restart; use --dry-run to see whether a change needs one. Change --health-cmd
+    on the active node first, where polity tries it once and refuses the change if it fails. If a running
+    service fails after a change to its units, virtual IPs or fence, polity restores the previous definition.
 
-    A failure shows in `polity log`, not in `systemctl --failed`. Only --health-cmd notices a start that
-    hangs, or the end of what a Type=oneshot unit has started, except a container. Never use
-    `systemctl freeze` on polity-service@NAME: that also freezes the command that kills the services.
+    Failures appear in `polity log`, not in `systemctl --failed`. You need --health-cmd to detect a start that
+    hangs, or the exit of a process that a Type=oneshot unit started (containers are detected). Never run
+    `systemctl freeze` on polity-service@NAME, because that also freezes the command that kills the services.
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
         dropped = [unit_named(name) for name in drop]

@@ -39,16 +39,17 @@ class _ListedService(NamedTuple):
 @click.command(
     "list",
     cls=Command,
-    short_help="Show what is tied to which role, on all nodes.",
+    short_help="List the services of all nodes.",
     exits=(2, 7, 8, 130),
     example="polity service list",
 )
 @with_options
 def list_services(options: Options) -> int:
-    """Show the services of each node: their roles, members, lease and fence, and what they do there now.
+    """List the services on each node, with their role, lease, fence, resources and current state.
 
-    Each node answers for itself, so this needs no quorum. Services of `polity run` and of Python programs are
-    listed while their processes run. Nodes that send no report are named.
+    Each node reports its own services, so this works without a quorum. Services that use `polity run` or the
+    Python library are listed while their processes are running. Nodes that send no report are listed at the
+    end.
     """
     with open_invocation("service list", options) as invocation:
         session = invocation.connect()

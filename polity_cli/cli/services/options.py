@@ -28,7 +28,9 @@ _LEASE_S = 10
 _MOST_RESTARTS = 100
 """Restarts have no pause between them, so a broken service must soon move."""
 
-dry_run_option = click.option("--dry-run", is_flag=True, help="Show the changes, and make none.")
+dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="Show what would change, without changing anything."
+)
 
 
 def with_tie(function: Function) -> Function:
@@ -60,47 +62,51 @@ def with_tie(function: Function) -> Function:
         wrapped,
         click.argument("unit", nargs=-1, metavar="[UNIT]..."),
         click.option(
-            "--role", metavar="ROLE", help="The role [the name of the last service, without .service]."
+            "--role",
+            metavar="ROLE",
+            help="The name of the service in the cluster [default: the last service unit, without .service].",
         ),
         click.option(
             "--ip",
             metavar="ADDRESS[/PREFIX]",
             multiple=True,
-            help="A floating IPv4 or IPv6 address, set before the units start. May be repeated.",
+            help="A virtual IP address (IPv4 or IPv6), which is added before the units start. May be "
+            "repeated.",
         ),
         click.option(
             "--interface",
             metavar="CARD",
             multiple=True,
-            help="The network card of all addresses; or repeat it for each --ip, in the same order "
-            "[the card that has the address's subnet].",
+            help="The network interface for all virtual IPs. To use several, repeat it for each --ip, in "
+            "the same order [default: the interface on the address's subnet].",
         ),
         click.option(
             "--fence",
             type=click.Choice([*map(str, Fence)]),
-            help="What lets another node start while the holder is silent: a disk that refuses the holder, "
-            "a reset by its watchdog device, a person's word, or just the end of the lease "
-            "[none; a mount needs a choice].",
+            help="How to prevent split brain when the active node is unreachable: lock it out of the disk, "
+            "reset it with its watchdog, wait for manual confirmation, or only wait for its lease to expire "
+            "[default: none; required with a mount].",
         ),
         click.option(
             "--stop-timeout",
             type=Seconds(),
             metavar="SECONDS",
             callback=above_zero,
-            help="How long a stop may take before KILL, with a quorum [each unit's TimeoutStopSec=].",
+            help="How long a stop may take before SIGKILL, while there is a quorum [default: each unit's "
+            "TimeoutStopSec=].",
         ),
         click.option(
             "--restarts",
             type=click.IntRange(0, _MOST_RESTARTS),
             metavar="N",
-            help="Start a service that has crashed again on its node, up to N times in ten minutes, before "
-            "the role moves. Mounts and addresses stay meanwhile [0].",
+            help="Restart a crashed service on the same node up to N times in ten minutes before failing "
+            "over. Mounts and virtual IPs stay in place [default: 0].",
         ),
         click.option(
             "--prefer",
             metavar="NODE",
-            help="The service's home: the first of its standbys. Only `polity rebalance` moves a running "
-            "service there.",
+            help="The preferred node, which goes first among the standbys. Only `polity rebalance` moves a "
+            "running service there.",
         ),
         click.option(
             "--lease",
@@ -109,9 +115,8 @@ def with_tie(function: Function) -> Function:
             default=_LEASE_S,
             show_default=True,
             callback=whole_seconds,
-            help="The time after which another node takes over if this node dies. With --fence watchdog "
-            "that takes about 4 s more.",
+            help="How soon another node takes over if this node dies. --fence watchdog adds about 4 seconds.",
         ),
         max_option,
-        health_options("the members", "and give the role back"),
+        health_options("the service", "and fail over"),
     )

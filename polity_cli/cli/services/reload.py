@@ -16,19 +16,24 @@ from polity_cli.units.setup.reloading import Reloaded, ReloadResult
     cls=Command,
     short_help="Reload this node's supervisors without stopping their services.",
     exits=(2, 3, 8, 130),
-    meanings={3: "no: a supervisor keeps its old code, and its work", 8: "no systemd, or not root"},
+    meanings={
+        3: "a supervisor could not be replaced, and keeps running its service with the old version",
+        8: ("you are not root, or systemd is not running"),
+    },
     example="polity service reload",
 )
 @click.argument("role", required=False)
 @json_option
 def reload_services(role: str | None, as_json: bool) -> int:
-    """Replace the supervisor of each service on this node, or that of ROLE, by the installed version.
+    """Switch the supervisors on this node, or only that of ROLE, to the installed version of polity.
 
-    No service stops or moves. Each supervisor tries the new program first, and keeps working if that fails. A
-    holder needs a quorum or a pin for this. `systemctl reload polity-service@NAME` does the same for one
+    A supervisor is the process that manages one service. No service stops or moves. Each supervisor tests the
+    new version first, and keeps running the old one if the test fails. On the active node, the cluster must
+    have a quorum or the service must be pinned. `systemctl reload polity-service@NAME` does the same for one
     supervisor.
 
-    A supervisor that is too old to replace itself is restarted if it only stands by, unless you give ROLE.
+    If you omit ROLE, a supervisor that is too old to reload itself is restarted, provided that it is a
+    standby.
     """
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
         invocation.interruption.end_at_once()

@@ -27,8 +27,8 @@ from polity_cli.wire.fence import Fence
     short_help="Stop a service on this node, and stop managing it.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
-        3: "no: the service is pinned",
-        8: "no systemd, not root, or a member cannot be stopped or kept running",
+        3: "the service is pinned",
+        8: "you are not root, systemd is not running, or a resource cannot be stopped or kept running",
     },
     example="polity service remove nginx",
 )
@@ -36,17 +36,20 @@ from polity_cli.wire.fence import Fence
 @click.option(
     "--keep-running",
     is_flag=True,
-    help="Leave the members running, as ordinary units. Only on the last node that has the service.",
+    help="Leave the units running as ordinary systemd units. Allowed only on the last node that has the "
+    "service.",
 )
 @dry_run_option
 @json_option
 def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
-    """Undo `polity service add` on this node: stop the members, give the role back, delete polity's files.
+    """Undo `polity service add` on this node: stop the service, release its role, and delete polity's files.
 
-    UNIT is any member, or the role; all members go. They stay stopped. If one is enabled, the next boot
-    starts it with the mounts that it needs, whichever node holds the role.
+    UNIT is the role name or any resource of the service; the whole group is removed, and stays stopped.
+    However, a unit that is enabled starts at the next boot, with the mounts that it needs, even if another
+    node is running the service.
 
-    If all other nodes answer that they do not have the service, its role is retired, as by `polity forget`.
+    If all other nodes confirm that they do not have the service, its role is also retired, as with `polity
+    forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
         invocation.interruption.end_at_once()

@@ -44,4 +44,4 @@ class _LazyCommands(GuessingGroup, CommandGroup):
     no_args_is_help=False,
 )
 def service() -> None:
-    """Tie services, mounts and addresses to a role, so that they are on one node."""
+    """Manage highly available services: systemd units, mounts and virtual IPs that fail over together."""

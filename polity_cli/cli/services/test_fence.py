@@ -19,27 +19,30 @@ from polity_cli.wire.fence import Fence
 @click.command(
     "test-fence",
     cls=Command,
-    short_help="See that the disk refuses this standby, or that the watchdog resets this drained node.",
+    short_help="Test this node's disk fence or watchdog fence.",
     exits=(2, 3, 5, 7, 8, 130),
-    meanings={3: "no: the node is no standby, or is not drained", 8: "the fence does not work"},
+    meanings={
+        3: "this node is not a standby (disk), or is not drained (watchdog)",
+        8: "the fence does not work",
+    },
     example="polity service test-fence",
 )
 @click.option(
     "--fence",
     type=click.Choice([str(Fence.DISK), str(Fence.WATCHDOG)]),
-    help="The fence to try [the one that this node uses, or else watchdog].",
+    help="The fence to test [default: the one that this node uses, otherwise watchdog].",
 )
-@click.option("--yes", is_flag=True, help="Do not ask before a reset.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation before resetting the machine.")
 @with_location
 def try_fence(fence: str | None, yes: bool, location: Location) -> int:
-    """Try a fence of this node.
+    """Test that fencing works on this node.
 
-    For --fence disk, run this on a standby while another node holds the role. It shows that the disk refuses
-    this node. No data changes, even if the fence does not work.
+    For --fence disk, run this on a standby while another node holds the role. It verifies that the disk
+    rejects this node. No data is changed, even if the fence does not work.
 
-    For --fence watchdog, drain the node first. This arms the device, and stops feeding it. If the fence
-    works, the machine resets within seconds, without a shutdown, and this command never returns. Otherwise it
-    disarms the device, and says so. Run `polity undrain` afterwards.
+    For --fence watchdog, drain the node first. The command arms the watchdog and lets it expire. If the fence
+    works, the machine resets within seconds, without a clean shutdown. Otherwise the command disarms the
+    watchdog and reports the failure. Run `polity undrain` afterwards.
     """
     with open_invocation("service test-fence", Options(location=location)) as invocation:
         inspection.check_systemd(as_root=True)

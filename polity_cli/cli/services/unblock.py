@@ -23,16 +23,23 @@ from polity_cli.units.setup import unblocking
     example="polity service unblock db",
 )
 @click.argument("role")
-@click.option("--yes", is_flag=True, help="Really do it.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Confirm that the service has stopped. Without this option, nothing is changed.",
+)
 @with_options
 def unblock(role: str, yes: bool, options: Options) -> int:
-    """Let another node start ROLE, although the last holder has not seen its work end.
+    """Confirm that the service ROLE has stopped on its previous node, so that another node can start it.
 
-    First switch that node off, or see for yourself that its mounts, addresses and containers are gone. If you
-    err, two nodes do the work, which destroys a shared disk. Without --yes this only names the node.
+    A service is blocked when polity cannot verify this itself. First power off the previous node, or check
+    there that the service's mounts, virtual IPs and containers are gone. If you are wrong, the service runs
+    on two nodes (split brain), which destroys the data on a shared disk. Without --yes, the command only
+    shows which node to check.
 
-    A node that is up then forgets its failed stop commands. If it still sees a member, it keeps stopping that
-    member, and with --fence watchdog it is reset. But a pinned node that is only cut off keeps working.
+    If that node is up, it then forgets any stop commands that failed. If it finds a resource still active, it
+    keeps trying to stop it, and with --fence watchdog the node is reset. However, a pinned service on a node
+    that is only partitioned keeps running.
     """
     with open_invocation("service unblock", options) as invocation:
         session = invocation.connect()

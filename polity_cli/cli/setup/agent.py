@@ -18,7 +18,11 @@ from polity_cli.system import reload_socket
 )
 @click.option("--vote", is_flag=True, help="Make this node a voter, without changing Serf's configuration.")
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
-@click.option("--reload", is_flag=True, help="For ExecReload=: reload the unit's agent, and wait for that.")
+@click.option(
+    "--reload",
+    is_flag=True,
+    help="Reload the running agent and wait for the result. For ExecReload= in its systemd unit.",
+)
 @with_location
 def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
     """Run polity's daemon in the foreground, until SIGTERM or SIGINT stops it with exit code 0.

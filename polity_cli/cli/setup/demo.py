@@ -40,19 +40,18 @@ _SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM
 
 @click.command(
     cls=Command,
-    short_help="Take a guided tour on real Serf agents.",
+    short_help="Take a guided tour of a temporary local cluster.",
     exits=(1, 2, 8, 130),
     example="polity demo -n 3",
 )
 @click.option("-n", "size", type=int, default=5, show_default=True, metavar="N", help="Number of nodes.")
 @click.option("--keep", is_flag=True, help="Leave the cluster up after the tour, until Ctrl-C.")
 def demo(size: int, keep: bool) -> int:
-    """Take a guided tour on a cluster of real Serf agents on this machine.
+    """Take a guided tour of a temporary cluster of real Serf agents on this machine.
 
-    The tour shows a job, a service and its take-over. It needs the program `serf`, but not root. Exits with 1
-    if a command of the tour has an unexpected result.
-
-    A page in the browser shows what happens. At its end the tour stops every process that it has started.
+    The tour shows a scheduled job, a service and a failover, which you can also follow in a browser. It
+    requires the `serf` program, but not root, and stops all of its processes at the end. It exits with status
+    1 if a step has an unexpected result.
     """
 
     def terminate(_: int, __: object) -> None:

@@ -17,19 +17,19 @@ from polity_cli.units.guards import inspection
     cls=Command,
     short_help="Print this node's services and jobs as a shell script.",
     exits=(2, 8, 130),
-    meanings={8: "no systemd"},
+    meanings={8: "systemd is not running"},
     example="polity export >setup.sh",
 )
 @json_option
 def export(as_json: bool) -> int:
-    """Print a shell script with the `add` line of each service and job of this node.
+    """Print a shell script that adds this node's services and jobs on another node.
 
-    `ssh db1 polity export | sh` sets up a node that has joined, and has the units, programs and users that
-    the lines name. If a line fails, the script goes on, and ends with 1. It may be repeated. If it is cut
-    short, it does nothing.
+    For example, run `ssh db1 polity export | sh` on a new node. That node must have joined the cluster, and
+    must have the required units, programs and users. If a command fails, the script continues and exits with
+    status 1. It is safe to run again, and a truncated copy does nothing.
 
-    Drop-ins, settings and other files that the script does not carry are named on stderr and in its comments.
-    The script has each command and each --env in full. This command asks no other node.
+    Drop-ins, settings and other files that you need to copy yourself are listed on stderr and in the script's
+    comments. The script contains each command and each --env value in full. No other node is contacted.
     """
     with open_invocation("export", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=False)

@@ -34,20 +34,24 @@ _NO_KEY = "This Serf has no key, so every host that reaches its port can vote: s
     "--expect",
     type=click.IntRange(1, MOST_VOTERS),
     metavar="N",
-    help="How many voters must join before the cluster starts to work [default: 3].",
+    help="Bootstrap the cluster when N voters have joined [default: 3].",
 )
 @click.option(
     "--key-file",
     metavar="FILE",
     callback=from_home,
-    help="Take the cluster's key from FILE [default: a new key].",
+    help="Read the cluster's encryption key from FILE [default: a new key].",
 )
 @with_setup_options
 def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int:
-    """Make this machine the first node: create a key, write the files of Serf and polity, and start both.
+    """Set up this machine as the first node of a new cluster.
 
-    The polity is founded once N voters have joined, and a minority of them may fail. An existing Serf keeps
-    its name, address and key. A second run changes only what its options say.
+    The command creates an encryption key, configures Serf and polity, and starts both. Then run `polity join`
+    on the other nodes. The cluster is bootstrapped once N voters have joined, and keeps working as long as a
+    majority of them is up.
+
+    An existing Serf agent keeps its name, address and key. If you run the command again, it changes only what
+    you specify.
     """
     with open_invocation("init", Options(as_json=options.as_json)) as invocation:
         if expect == 2:

@@ -39,20 +39,23 @@ _RETRY_S = 1.0
     example="ssh db1 cat /var/lib/serf/keyring | polity join 10.0.0.1",
 )
 @click.argument("seed", metavar="ADDRESS")
-@click.option("--key-file", metavar="FILE", callback=from_home, help="Read the cluster's key from FILE.")
+@click.option(
+    "--key-file", metavar="FILE", callback=from_home, help="Read the cluster's encryption key from FILE."
+)
 @click.option("--no-key", is_flag=True, help="Join a Serf cluster that has no encryption key.")
 @click.option(
     "--new-node",
     is_flag=True,
-    help="This machine is a clone: put the original's state aside, and join as a new node.",
+    help="Join a cloned machine as a new node, and move the original's state aside.",
 )
 @with_setup_options
 def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options: SetupOptions) -> int:
-    """Make this machine a node of the cluster of the node at ADDRESS, as `polity init` does for the first.
+    """Set up this machine and join it to a cluster. ADDRESS is the address of any existing node.
 
-    Asks for the cluster's key, or reads it from stdin. Checks the port, the key and the name before it writes
-    anything; the cluster sees a node polity-join-IP for that second. If the node at ADDRESS is not up yet,
-    first waits for that node, for up to --timeout too.
+    The command prompts for the cluster's encryption key, or reads it from stdin. Before it writes any files,
+    it checks the port, the key and the node name. During this check, a node called polity-join-IP briefly
+    appears in the cluster. If the node at ADDRESS is not up yet, the command first waits for it, for up to an
+    additional --timeout.
     """
     with open_invocation("join", Options(as_json=options.as_json)) as invocation:
         if key_file and no_key:

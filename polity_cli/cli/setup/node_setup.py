@@ -37,15 +37,15 @@ _OPTIONS = (
     click.option(
         "--address",
         metavar="HOST[:PORT]",
-        help="Where other nodes reach this node: an address, a network card or a subnet [default: chosen by "
-        "the routes].",
+        help="The address at which other nodes reach this one. You can also specify a network interface or "
+        "a subnet [default: chosen from the routing table].",
     ),
     click.option(
         "--agent/--hook",
         "has_agent",
         default=None,
-        help="Vote by the daemon `polity agent`, or by a slower handler that Serf starts for each query "
-        "[default: --agent].",
+        help="Vote through the `polity agent` daemon, or through a slower event handler that Serf starts "
+        "for each query [default: --agent].",
     ),
     click.option(
         "--vote/--no-vote",
@@ -57,7 +57,7 @@ _OPTIONS = (
         "--http",
         "has_http",
         is_flag=True,
-        help="Serve the status page, metrics and checks for load balancers, on port 7380.",
+        help="Serve the status page, metrics and load balancer checks on port 7380.",
     ),
     click.option(
         "--rpc-addr",
@@ -67,10 +67,10 @@ _OPTIONS = (
     click.option(
         "--rpc-auth-file",
         metavar="FILE",
-        help="A file with Serf's RPC token [default: the token in Serf's configuration].",
+        help="Read Serf's RPC token from FILE [default: the token in Serf's configuration].",
     ),
-    click.option("--dry-run", is_flag=True, help="Show the files and commands, and change nothing."),
-    seconds_option("--timeout", 60, "How long to wait until the node works."),
+    click.option("--dry-run", is_flag=True, help="Show the files and commands, without changing anything."),
+    seconds_option("--timeout", 60, "How long to wait for the node to become ready."),
     json_option,
 )
 

@@ -25,20 +25,22 @@ from polity_cli.voter.serf_handlers import event_handlers
     exits=(2, 8),
     example="polity serf-config > /etc/serf/polity.json",
 )
-@click.option("--agent", "for_agent", is_flag=True, help="For a node that runs `polity agent`: no handlers.")
-@click.option("--no-tag", is_flag=True, help="Leave out the tag, for a Serf that has a tags_file.")
+@click.option(
+    "--agent", "for_agent", is_flag=True, help="Omit the event handlers, for a node that runs `polity agent`."
+)
+@click.option("--no-tag", is_flag=True, help="Omit the voter tag, for a Serf agent that uses a tags_file.")
 @with_location
 def serf_config(for_agent: bool, no_tag: bool, location: Location) -> int:
-    """Print the configuration that makes a node a voter, as JSON for `serf agent -config-file`.
+    """Print the Serf configuration that makes a node a voter, as JSON for `serf agent -config-file`.
 
-    The output sets the tag that marks voters. Unless --agent is given, it also sets the event handler that
-    votes and records which nodes leave. If polity's configuration has [roles.NAME] tables, the handler also
-    runs when nodes fail, so that it can take over roles. Serf merges this file with its other configuration
-    files. This command works without a running agent.
+    The output sets the voter tag. Without --agent, it also installs polity-hook, the event handler that votes
+    and records which nodes leave. If polity's configuration has [roles.NAME] tables, the hook also runs when
+    a node fails, so that it can take over roles. Serf merges the file with its other configuration files. The
+    Serf agent does not have to be running.
 
-    Serf does not start with tags beside a tags_file, or with more than 512 bytes of tags. If the running
-    Serf's configuration, or else /etc/serf, shows either case, the output has no tag, and a note says what to
-    do.
+    Serf refuses to start if its configuration has both tags and a tags_file, or more than 512 bytes of tags.
+    The command checks the running Serf agent's configuration, or else /etc/serf, for both cases. If
+    necessary, it omits the tag and explains what to do.
     """
     try:
         answer = _configuration(location.settings(), for_agent, no_tag)
