@@ -9,7 +9,8 @@ from tests.support.commands import polity
 
 def test_the_changelog_names_this_version():
     changelog = (Path(__file__).parents[1] / "CHANGELOG.md").read_text(encoding="utf-8")
-    assert f"\n## [{__version__}]" in changelog
+    newest = changelog.split("\n## [")[1].partition("]")[0]
+    assert newest == ("Unreleased" if ".dev" in __version__ else __version__)
 
 
 def test_the_package_runs_as_the_command_and_prints_its_version() -> None:

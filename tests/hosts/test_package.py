@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli import __version__
 from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.system import precedence_units
 from tests.hosts.machine import SAMPLES, obstacle
@@ -84,6 +85,12 @@ def former_package(tmp_path):
 def test_the_files_have_checksums_and_the_package_sorts_above_the_snapshots(package):
     assert run("env", "-C", package.parent, "sha256sum", "--check", "SHA256SUMS").count(": OK") == 3
     run("dpkg", "--compare-versions", run("dpkg-deb", "--field", package, "Version").strip(), "gt", "0.1.0")
+
+
+def test_a_development_package_sorts_before_its_release(package):
+    release, is_development, _ = __version__.partition(".dev")
+    version = run("dpkg-deb", "--field", package, "Version").strip()
+    run("dpkg", "--compare-versions", version, "lt" if is_development else "eq", f"{release}+1")
 
 
 def test_the_package_has_the_files_for_precedence(package):

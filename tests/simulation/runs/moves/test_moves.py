@@ -35,6 +35,7 @@ def test_the_service_returns_after_the_target_dies(name):
 
 
 @pytest.mark.release
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_service_returns_after_a_fault_at_each_step(name):
