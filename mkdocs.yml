@@ -7,6 +7,18 @@ theme:
   highlightjs: false # it would be loaded from another host
 extra_css: [site.css]
 hooks: [scripts/site/hooks.py]
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          options:
+            heading_level: 3
+            members_order: source
+            filters: ["!^_"]
+            show_root_heading: true
+            show_source: false
+            docstring_section_style: list
 markdown_extensions:
   - toc: { permalink: true }
 validation:
@@ -53,6 +65,7 @@ nav:
       - reference/cli.md
       - reference/configuration.md
       - reference/json.md
+      - reference/api.md
       - reference/samples.md
       - reference/serf-rpc.md
       - reference/compatibility.md

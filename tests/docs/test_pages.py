@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+import polity_cli
+from polity_cli import errors, testing
 from tests.docs import cli_reference, json_reference
 from tests.docs.command_lines import ROOT, parse
 from tests.support.pages import anchors
@@ -93,7 +95,7 @@ def test_an_example_of_json_has_the_documented_shape(answer: dict[str, object]) 
 
 
 def test_the_tests_and_scenarios_of_each_claim_exist() -> None:
-    table = _text(ROOT / "tests" / "README.md").partition("| claim | checked by |")[2].partition("\n\n")[0]
+    table = _text(ROOT / "tests" / "README.md").partition("| Guarantee | Tests |")[2].partition("\n\n")[0]
     named = [
         name for row in table.splitlines()[2:] for name in re.findall(r"`(\w[\w/.]+)`", row.split(" | ")[1])
     ]
@@ -102,3 +104,9 @@ def test_the_tests_and_scenarios_of_each_claim_exist() -> None:
     assert [
         name for name in named if not (ROOT / name if "/" in name else scenarios / f"{name}.txt").is_file()
     ] == []
+
+
+def test_the_api_reference_lists_every_public_name() -> None:
+    listed = set(re.findall(r"(?m)^::: polity_cli\.(.+)", _text(ROOT / "docs/reference/api.md")))
+    public = {*polity_cli.__all__, *(f"testing.{name}" for name in testing.__all__)}
+    assert listed == public - set(errors.__all__) | {"errors"}
