@@ -118,7 +118,7 @@ def test_the_engine_moves_with_its_data(site_of, live_restore):
     db1, db2, _ = site.hosts
     shop = Shop(site, "docker compose", {"data-root": f"{FOLDER}/docker", "live-restore": live_restore})
     db1.do("docker run -d --name other --network host --entrypoint busybox localhost/web sleep 9999")
-    shop.add(recipe_line("Docker as a member"))
+    shop.add(recipe_line("Moving Docker with the service"))
     assert shop.starts() == ["db1"]
 
     shop.transfer(db2)  # which never had the image

@@ -31,7 +31,7 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     (add,) = commands(PAGE, "Set it up")
     on_all(site, add.replace(" -- ", " --lease 4 -- "))  # the default is 51 s
     start, check = commands(PAGE, "Check it")
-    (repeat,) = commands(PAGE, "Pull a plug")
+    (repeat,) = commands(PAGE, "What happens after a failure")
     (listing,) = commands(PAGE, "If a job did not run")
     started = site.shared / "started"
     started.touch()
