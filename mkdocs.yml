@@ -66,6 +66,11 @@ nav:
       - reference/configuration.md
       - reference/json.md
       - reference/api.md
+      - reference/services.md
+      - reference/storage.md
+      - reference/jobs.md
+      - reference/locks.md
+      - reference/failover.md
       - reference/samples.md
       - reference/serf-rpc.md
       - reference/compatibility.md
