@@ -1,4 +1,4 @@
-"""Start this on all nodes in place of `celery beat`, and one node sends the tasks. TERM hands over."""
+"""Run this on all nodes instead of `celery beat`. One node sends the tasks, until it receives SIGTERM."""
 
 import signal
 from contextlib import closing
@@ -10,7 +10,7 @@ from polity_cli import Polity
 
 
 def beat(held):
-    # This scheduler counts from now. With beat's file on each node, a successor would repeat old tasks.
+    # Keep the schedule in memory. With a schedule file on each node, a failover would repeat old tasks.
     with closing(Scheduler(app)) as scheduler:
         while held.wait(scheduler.tick()):
             pass

@@ -1,4 +1,4 @@
-"""An asyncio service that works on one node at a time. Start it on all nodes; TERM hands the role over."""
+"""An asyncio service that is active on one node at a time. Run it on all nodes; SIGTERM releases the role."""
 
 import asyncio
 import signal
@@ -7,12 +7,12 @@ from polity_cli import Polity
 
 
 async def consume(held):
-    """Your service. It is cancelled at a loss, and must not block the event loop."""
+    """Your service. It is cancelled if the role is lost, and must not block the event loop."""
     print("started in term", held.term, flush=True)
     try:
         await asyncio.Event().wait()
     finally:
-        await asyncio.sleep(0.1)  # clean up; the successor waits for that, but not beyond the lease
+        await asyncio.sleep(0.1)  # Clean up here. The next holder waits, at most until the lease expires.
         print("stopped in term", held.term, flush=True)
 
 

@@ -1,4 +1,4 @@
-"""Runs a scheduler in one of all uvicorn workers on all nodes: uvicorn --workers 4 fastapi_app:app"""
+"""Runs a scheduler in exactly one uvicorn worker in the cluster: uvicorn --workers 4 fastapi_app:app"""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -9,7 +9,7 @@ from polity_cli import Polity
 
 
 async def run_due_jobs(term):
-    """Your jobs. They are cancelled at a loss, and must not block the event loop."""
+    """Your jobs. They are cancelled if the role is lost, and must not block the event loop."""
     print("jobs run in term", term, flush=True)
 
 
@@ -21,7 +21,7 @@ async def schedule(held):
 
 @asynccontextmanager
 async def lifespan(app):
-    async with Polity().standby("scheduler", schedule, lease_s=10):  # enters at once, so the worker serves
+    async with Polity().standby("scheduler", schedule, lease_s=10):  # does not wait for the role
         yield
 
 

@@ -1,10 +1,10 @@
-"""Runs a scheduler in one of all gunicorn workers on all nodes. Every worker serves requests."""
+"""Runs a scheduler in exactly one gunicorn worker in the cluster. Every worker serves requests."""
 
 from polity_cli import Polity
 
 
 def run_due_jobs(term):
-    """Your jobs. Keep each call short, and give the term to whatever it writes to."""
+    """Your jobs. Keep each call short, and pass the term as a fencing token when you write data."""
     print("jobs run in term", term, flush=True)
 
 

@@ -1,4 +1,4 @@
-# Alerts on polity for Prometheus. They need no names of roles.
+# Prometheus alerts for polity. They cover all roles without configuration.
 # Each runbook is a section of the manual, which the Debian package has in /usr/share/polity.
 # prometheus.yml needs this to read the metrics of the agents:
 #
@@ -26,22 +26,22 @@ groups:
         expr: polity_has_quorum == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} reaches no quorum: its roles cannot change hands"
+          summary: "{{ $labels.instance }} cannot reach a quorum, so it cannot hold elections or fail over"
           runbook: "docs/operations/troubleshooting.md#no_quorum"
       - alert: PolityVoterSilent
-        # A node that is cut off still reaches its own voter.
+        # A partitioned node can still reach its own voter.
         expr: max by (voter) (polity_voter_up and on (instance) polity_has_quorum == 1) == 0
         for: 5m
         annotations:
-          summary: "The voter of {{ $labels.voter }} does not answer; run `polity doctor` there"
+          summary: "Voter {{ $labels.voter }} is not responding; run `polity doctor` there"
           runbook: "docs/operations/troubleshooting.md#a-node-does-not-answer"
       - alert: PolityWorkNotDone
-        # The delay leaves time for a take-over, and for one retry of a job. The alert has no label `kind`, because
-        # an outage that changes its kind would restart the delay.
+        # The delay allows for a failover, or one retry of a job. The alert omits the `kind` label, because a change
+        # of kind during an outage would restart the delay.
         expr: max by (role) (polity_problem{level="error"})
         for: 2m
         annotations:
-          summary: "The work of {{ or $labels.role \"the cluster\" }} is not being done; see `polity status`"
+          summary: "polity reports an error for {{ or $labels.role \"the cluster\" }}; run `polity status`"
           runbook: "docs/operations/troubleshooting.md#{{ with printf `polity_problem{level='error',role=%q}` $labels.role | query }}{{ first . | label `kind` }}{{ end }}"
       - alert: PolityWorkAtRisk
         expr: max by (kind, role) (polity_problem{level="warning"})

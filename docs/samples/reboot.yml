@@ -1,23 +1,23 @@
-# Reboots the nodes of `inventory.yml` one at a time, and stops at the first that cannot be spared or stays sick.
-# After the repair, play it again. Or run `polity-reboot finish` on that node, and `--limit` the play to the rest.
-# If that node has not rebooted, and a play or `finish` says so, run `polity-reboot cancel` there first.
-- name: No earlier reboot is under way
+# Reboots the nodes in inventory.yml one at a time, and stops if a node cannot be drained or does not recover. After
+# fixing the node, run the playbook again, or run `polity-reboot finish` there and use `--limit` for the remaining
+# nodes. If you are told that the node has not rebooted, first run `polity-reboot cancel` on it.
+- name: Finish any earlier reboot
   hosts: polity
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: The script
+    - name: Install polity-reboot
       ansible.builtin.copy:
         src: polity-reboot
         dest: /usr/local/bin/
         mode: "755"
 
-    - name: Nodes of an earlier play are well and undrained
+    - name: Undrain nodes that have recovered
       ansible.builtin.command: polity-reboot finish {{ well_within_s | default(600) }}
       register: earlier
       changed_when: earlier.stdout != ""
 
-- name: A rolling reboot
+- name: Reboot one node at a time
   hosts: polity
   gather_facts: false
   any_errors_fatal: true
@@ -25,31 +25,31 @@
   vars:
     limit: "{{ drained_within_s | default(3600) }}"
   tasks:
-    - name: What works on the node is noted
+    - name: Record the health of the node
       ansible.builtin.command: polity-reboot prepare
 
-    # The seat keeps a second controller, and reboot-in-turn.service, waiting.
-    - name: The node is drained
+    # The lock makes other Ansible runs and reboot-in-turn.service wait.
+    - name: Drain the node
       block:
-        - name: The drain
+        - name: Take the lock and drain
           ansible.builtin.command: >-
             polity run reboot --wait-for {{ limit }} --keep -- polity drain
             --wait --timeout {{ limit }} --reason rolling-reboot
       rescue:
-        - name: The reboot is called off
+        - name: Cancel the reboot
           ansible.builtin.command: polity-reboot cancel
-        - name: The reboots halt
+        - name: Stop the play
           ansible.builtin.fail:
             msg: "{{ ansible_failed_result.stderr_lines[-2:] }}"
 
     # Upgrade packages here.
 
-    - name: Its work runs elsewhere, and the quorum still does without it
+    - name: Check that the cluster can operate without the node
       ansible.builtin.command: polity-reboot go
 
-    - name: The node has rebooted
+    - name: Reboot
       ansible.builtin.reboot:
         reboot_command: systemctl reboot
 
-    - name: The node is well and undrained
+    - name: Wait until the node is healthy, and undrain it
       ansible.builtin.command: polity-reboot finish {{ well_within_s | default(600) }}

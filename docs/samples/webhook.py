@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 SECRET = Path("secret").read_bytes().strip()
-done = set()  # in production: in the database that the work goes to, in one transaction with it
+done = set()  # In production, store this in your database, in the same transaction as the change.
 
 
 class Hook(BaseHTTPRequestHandler):

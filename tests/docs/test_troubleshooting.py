@@ -45,7 +45,7 @@ def test_each_alert_points_to_a_section():
 def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
     demand(None if shutil.which("promtool") else "there is no `promtool`; `scripts/setup --all` installs it")
     annotations = {
-        "summary": "The work of db is not being done; see `polity status`",
+        "summary": "polity reports an error for db; run `polity status`",
         "runbook": "docs/operations/troubleshooting.md#blocked",
     }
     alerts = [{"exp_labels": {"role": "db"}, "exp_annotations": annotations}]

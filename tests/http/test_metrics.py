@@ -195,9 +195,11 @@ def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
         'polity_voter_up{instance="n3", voter="n3"}': 1,
     }
     expected = {
-        "PolityNoQuorum": [({"instance": "n3"}, "n3 reaches no quorum: its roles cannot change hands")],
+        "PolityNoQuorum": [
+            ({"instance": "n3"}, "n3 cannot reach a quorum, so it cannot hold elections or fail over")
+        ],
         "PolityVoterSilent": [
-            ({"voter": "n3"}, "The voter of n3 does not answer; run `polity doctor` there"),
+            ({"voter": "n3"}, "Voter n3 is not responding; run `polity doctor` there"),
         ],
     }
     runbooks = {

@@ -113,8 +113,9 @@ def first(site: Site) -> Play:
 def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site, first: Play) -> None:
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
-    tasks = {"The first node": 1, r"The other nodes\]": 2, "The migration, on": 1}
-    tasks |= {"The URL of the notifications": 3, "The notifications": 3, "The services": 3, "The jobs": 3}
+    tasks = {"Initialize the first node": 1, "Join the other nodes": 2, "Run the migration": 1}
+    tasks |= {"Save the notification URL": 3, "Configure notifications": 3}
+    tasks |= {"Add the services": 3, "Add the jobs": 3}
     for task, hosts in tasks.items():
         assert first.changed(task) == hosts, first.said
     voters = json.loads(site["db1"].do("polity voters --json"))
