@@ -84,8 +84,9 @@ def _report_error(error: BaseException, args: list[str]) -> int:
             if os.environ.get("POLITY_DEBUG"):
                 traceback.print_exception(error)
             problem = shortage(error) or PolityError(
-                f"a bug: {' '.join(f'{type(error).__name__}: {error}'.split())}",
-                hint="run it again with POLITY_DEBUG=1 and report what it prints",
+                f"internal error: {' '.join(f'{type(error).__name__}: {error}'.split())}",
+                hint="this is a bug in polity. Run the command again with POLITY_DEBUG=1, and report the "
+                "output",
             )
     if problem.exit_code in (BadInput.exit_code, _NOT_FOUND):
         problem.hint = typography_hint(args) or problem.hint

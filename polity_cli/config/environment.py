@@ -38,7 +38,7 @@ def check_namespace(name: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9_.-]{1,32}", name):
         raise BadInput(
             f"the namespace {name!r} cannot be used",
-            hint="1 to 32 letters, digits, '-', '_' or '.', the same on every node",
+            hint="use 1 to 32 letters, digits, '-', '_' or '.', and the same name on every node",
         )
     return name
 

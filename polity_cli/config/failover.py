@@ -13,7 +13,7 @@ DEFAULT_DELAY_S = 60.0
 """Longer than a `polity run` command with default limits keeps running after its node loses the quorum."""
 MAX_PRIORITY = 100
 
-_COMMAND = "a command, either a list of words or a string for /bin/sh"
+_COMMAND = "a command, either a list of arguments or a string for /bin/sh"
 # For each key: what its value must be, and an example.
 _KEYS = {
     "candidate": ("true or false", "candidate = true"),
@@ -49,7 +49,7 @@ def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPol
     for role, count in Counter(policy.role for policy in policies).items():
         if count > 1:
             raise BadConfiguration(
-                f"in {path}, there are two tables [roles.{role}]",
+                f"in {path}, there are two [roles.{role}] tables",
                 hint="their names look alike but use different Unicode forms: remove one table",
             )
     return policies

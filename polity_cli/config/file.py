@@ -87,8 +87,8 @@ def _read_toml(path: str) -> dict[str, object]:
         raise BadConfiguration(
             f"cannot read the configuration file {path}: {error.strerror}",
             hint=Hint(
-                "check its permissions, or name another file with --config or POLITY_CONFIG",
-                for_library="check its permissions, or name another file with POLITY_CONFIG",
+                "check its permissions, or choose another file with --config or POLITY_CONFIG",
+                for_library="check its permissions, or choose another file with POLITY_CONFIG",
             ),
         ) from error
     except UnicodeDecodeError as error:
@@ -167,5 +167,5 @@ def resolve_path(config: str, value: str) -> str:
 def _syntax_hint(line: str) -> str:
     invisible = invisible_in(line)
     if invisible is not None:
-        return f"the line contains an invisible character, {invisible}: type it anew"
+        return f"the line contains an invisible character, {invisible}: retype the line"
     return next((hint for pattern, hint in _SYNTAX_HINTS if re.search(pattern, line)), _DEFAULT_SYNTAX_HINT)

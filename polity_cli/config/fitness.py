@@ -52,7 +52,7 @@ class FitnessCheck:
             return None
         self.kill()
         if code != 0:
-            how = f"ended with {code}" if code else f"did not end within {self._timeout_s:g} s"
+            how = f"exited with status {code}" if code else f"timed out after {self._timeout_s:g} s"
             line = last_line(self._output)
             self._error = f"only_if {how}{line and f': {line}'}"
         return self._error

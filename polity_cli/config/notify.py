@@ -55,7 +55,7 @@ def notify_settings(table: dict[str, object], path: str) -> NotifySettings:
     receivers = [key for key in ("url", "url_file", "exec") if key in values]
     if not receivers:
         hint = 'add url = "https://...", or a command: exec = "..."'
-        raise setting_error(path, "notify", "[notify] does not say where messages go", hint)
+        raise setting_error(path, "notify", "[notify] has no destination for its messages", hint)
     for keys in (receivers, [key for key in values if key.startswith("heartbeat_")]):
         if len(keys) > 1:
             message = f"[notify] has both {keys[0]} and {keys[1]}"

@@ -27,12 +27,13 @@ def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
 def unwritable(path: str, error: OSError) -> BadConfiguration:
     """Return the error for a file in the state directory that cannot be written."""
     if error.errno in (ENOSPC, EDQUOT):
-        hint = "free some space, but keep the ledger"
+        hint = "free some space, but do not delete the ledger"
     else:
         hint = Hint(
-            "run the command as the owner of the folder, or name another with "
-            "--state-dir or POLITY_STATE_DIR",
-            for_library="run the program as the owner of the folder, or name another with state_dir=",
+            "run the command as the owner of the directory, or choose another one with --state-dir or "
+            "POLITY_STATE_DIR",
+            for_library="run the program as the owner of the directory, or choose another one with "
+            "state_dir=",
         )
     return BadConfiguration(f"{path} cannot be written: {error.strerror}", hint=hint)
 

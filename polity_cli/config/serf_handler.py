@@ -30,7 +30,7 @@ def handler_command(settings: Settings) -> str:
     path = hook_path()
     if path is None:
         raise BadConfiguration(
-            "polity-hook is not installed beside this program, nor in the PATH",
+            "polity-hook is not installed next to this program or in the PATH",
             hint="install the package with pip or pipx, which install polity-hook too",
         )
     variables = {

@@ -149,9 +149,13 @@ def environment_warnings(settings: Settings, subject: str) -> list[str]:
     """Return a warning for each variable that this process uses, but that a unit or a cron line will lack."""
     warnings = []
     if os.environ.get("SERF_RPC_AUTH") and not settings.rpc_auth_file:
-        warnings.append(f"{subject} does not get SERF_RPC_AUTH. Set rpc_auth_file in polity.toml")
+        warnings.append(
+            f"{subject} does not inherit SERF_RPC_AUTH from your shell. Set rpc_auth_file in polity.toml"
+        )
     if os.environ.get("POLITY_RPC_USER") and "rpc_user" not in read_config(settings.config or "").values:
-        warnings.append(f"{subject} does not get POLITY_RPC_USER. Set rpc_user in polity.toml")
+        warnings.append(
+            f"{subject} does not inherit POLITY_RPC_USER from your shell. Set rpc_user in polity.toml"
+        )
     return warnings
 
 
@@ -177,7 +181,7 @@ def _log_level(name: str, path: str) -> str:
     """Return the name of a level in lower case. Raises BadConfiguration."""
     if name.lower() not in _LOG_LEVELS:
         hint = f"use one of {', '.join(_LOG_LEVELS)}"
-        raise setting_error(path, "log_level", f"{name!r} is no log level", hint)
+        raise setting_error(path, "log_level", f"{name!r} is not a valid log level", hint)
     return name.lower()
 
 

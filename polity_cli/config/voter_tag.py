@@ -20,8 +20,8 @@ def tag_obstacle(settings: Settings) -> str:
         )
     if tags_file:
         return (
-            f"Serf keeps its tags in the tags_file {tags_file}, and does not start with tags in its "
-            f"configuration: run `serf tags -set {shlex.quote(settings.namespace)}=voter`. Restart that Serf "
-            "instead of reloading it, because HUP empties the file"
+            f"Serf keeps its tags in the tags_file {tags_file}, and will not start if its configuration "
+            f"also has tags: run `serf tags -set {shlex.quote(settings.namespace)}=voter`. Always restart "
+            "this Serf agent instead of reloading it, because SIGHUP empties the file"
         )
     return ""

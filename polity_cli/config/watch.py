@@ -35,7 +35,7 @@ def check_url(url: str) -> str:
         is_valid = False
     if not is_valid or any(c.isspace() or not c.isprintable() for c in url):
         raise BadInput(
-            "invalid webhook URL", hint="such as https://hooks.example.org/polity, with nothing around it"
+            "invalid webhook URL", hint="use a URL such as https://hooks.example.org/polity, without spaces"
         )
     if parts.username is not None or parts.password is not None:
         raise BadInput(
@@ -67,7 +67,9 @@ def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
         raise setting_error(path, "watch", message, "add exec, or webhook and secret_file")
     if ("webhook" in values) != ("secret_file" in values):
         message = "watch.webhook and watch.secret_file must be set together"
-        raise setting_error(path, "watch", message, "the secret signs the requests")
+        raise setting_error(
+            path, "watch", message, "set both; polity signs each webhook request with the secret in that file"
+        )
 
     try:
         for role in roles:

@@ -79,7 +79,7 @@ def _installed_hook() -> str:
     path = hook_path()
     if path is None:
         raise Unfit(
-            f"polity-hook is not installed beside {sys.executable}, nor in the PATH",
+            f"polity-hook is not installed next to {sys.executable} or in the PATH",
             hint=f"install polity into this environment: {sys.executable} -m pip install polity",
         )
     return shlex.quote(path)

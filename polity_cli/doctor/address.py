@@ -78,10 +78,15 @@ def check_address(
     if not is_local(host):
         has = ", ".join(str(each) for each in own if not each.is_temporary) or "none"
         text = f"this machine no longer has Serf's address {host}; it has {has}"
-        yield Finding("address", FAIL, text, f"give the machine that address again, or {cure(successors)}")
+        yield Finding("address", FAIL, text, f"restore that address on this machine, or {cure(successors)}")
     elif any(each.host == host and each.is_temporary for each in own):
-        text = f"Serf's address {host} is temporary, and the node fails when it is gone"
+        text = (
+            f"Serf's address {host} is temporary, so this node will drop out of the cluster when the "
+            "address is removed"
+        )
         yield Finding("address", WARN, text, cure(successors))
     elif is_alone and any(each.host == host for each in own) and (choices := alternatives(host, own)):
         text = f"no node has joined at {host}, and this machine also has {', '.join(map(str, choices))}"
-        yield Finding("address", WARN, text, f"if the other nodes reach it only there, {cure(choices)}")
+        yield Finding(
+            "address", WARN, text, f"if the other nodes must use a different address, {cure(choices)}"
+        )

@@ -49,7 +49,13 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
         settings = load()
     except (BadConfiguration, BadInput) as error:
         return [Finding("configuration", FAIL, str(error), error.hint)]
-    findings = [Finding("configuration", OK, settings.config or "no file; flags, environment and defaults")]
+    findings = [
+        Finding(
+            "configuration",
+            OK,
+            settings.config or "no file; using options, environment variables and defaults",
+        )
+    ]
     client, hung = Client(settings), hung_disk(settings.state_dir)
     is_hung = client.avoid_hung_disk(HUNG_S)
     findings += [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings)
@@ -96,7 +102,9 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     node = node_name(serf)
     members = serf.members()
     alive = sum(member.status == MemberStatus.ALIVE for member in members)
-    yield Finding("serf", OK, f"the agent of {node} answers at {settings.rpc_addr}; nodes alive: {alive}")
+    yield Finding(
+        "serf", OK, f"the Serf agent of {node} answers at {settings.rpc_addr}; nodes alive: {alive}"
+    )
     me = next((member for member in members if member.name == node), None)
     tags = me.tags if me else {}
     config = read_serf_config(settings.rpc_addr)
@@ -151,8 +159,10 @@ def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Find
         "has set up this node's Serf, run `polity join ADDRESS --vote` instead"
     )
     if node in (enrolled_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):
-        advice += f". If it shall vote no more, run `polity voters remove {shell_word(node)}`"
-        return Finding("tag", WARN, f"{node} is enrolled, but does not have {tag}", advice)
+        advice += f". If it should no longer vote, run `polity voters remove {shell_word(node)}`"
+        return Finding("tag", WARN, f"{node} is on the voter list, but does not have {tag}", advice)
     if not tagged:
-        return Finding("tag", WARN, f"{node} does not have {tag}, and Serf shows no node that has", advice)
-    return Finding("tag", OK, f"{node} can hold roles, and does not vote: it does not have {tag}")
+        return Finding(
+            "tag", WARN, f"no node is set up as a voter: neither {node} nor any other node has {tag}", advice
+        )
+    return Finding("tag", OK, f"{node} can hold roles, but does not vote, because it does not have {tag}")

@@ -66,19 +66,22 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     parts = [f"{', '.join(sorted(answered)) or 'no voter'} can be reached directly"]
     advice = []
     if by_serf := endpoints.keys() - answered.keys() - listening:
-        parts.append(f"{', '.join(sorted(by_serf))} only by Serf, because no agent listens there")
+        parts.append(
+            f"{', '.join(sorted(by_serf))} only through Serf, because `polity agent` is not listening there"
+        )
     if closed := {
         name: endpoint for name, endpoint in endpoints.items() if endpoint and name not in answered
     }:
         ports = " and ".join(sorted({str(endpoint.port) for endpoint in closed.values()}))
         parts.append(
-            f"{', '.join(sorted(closed))} only by Serf, which takes longer, because no agent answers there"
+            f"{', '.join(sorted(closed))} only through Serf, which is slower, because `polity agent` does "
+            "not answer there"
         )
         advice.append(f"check that `polity agent` runs there, and open TCP port {ports} between the voters")
     if problem := _own_port_problem(serf, settings.rpc_addr, node, tag):
-        parts.append(f"other agents reach {node} only by Serf, because {problem}")
+        parts.append(f"other nodes reach {node} only through Serf, because {problem}")
         advice.append(
-            f"check the firewall of {node}, and `listen` in the table [direct]; the agent names its own "
+            f"check the firewall of {node}, and `listen` in the [direct] table; `polity agent` reports "
             f"errors in {_AGENT_LOG}"
         )
     yield Finding("direct", WARN if advice else OK, "; ".join(parts), "; ".join(advice))
@@ -102,11 +105,11 @@ def _check_leases(
         yield Finding(
             "leases",
             WARN,
-            f"without direct connections, {len(leases)} running leases need about {needed:.0f} queries a "
-            f"second; Serf carries {_SERF_QUERIES_PER_S} in the whole cluster, so healthy commands may be "
-            "stopped",
-            "run `polity agent` on the voters and the holders, and open its TCP port between them; or give "
-            "these runs a longer lease",
+            f"without direct connections, renewing {len(leases)} leases takes about {needed:.0f} queries "
+            f"per second. Serf can handle {_SERF_QUERIES_PER_S} for the whole cluster, so healthy services "
+            "and jobs may be stopped",
+            "run `polity agent` on the voters and the holders, and open its TCP port between them; or use a "
+            "longer --lease",
         )
 
 
@@ -118,7 +121,7 @@ def _queries_per_s(left_ms: int) -> float:
 def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
     """The finding that commands cannot use an agent. That is fine only where none is meant to serve them."""
     if isinstance(error, PermissionError):
-        text = "no agent serves this user, so messages travel by Serf"
+        text = "this user cannot connect to `polity agent`, so messages go through Serf"
         return Finding(
             "direct",
             WARN,
@@ -126,18 +129,20 @@ def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSEr
             "check that `polity agent` runs in this network namespace, and restart it after an upgrade",
         )
     if settings.direct is not None and not settings.direct.enabled:
-        return Finding("direct", OK, "[direct] turns direct connections off, so messages travel by Serf")
+        return Finding(
+            "direct", OK, "direct connections are disabled in [direct], so messages go through Serf"
+        )
     tags = me.tags if (me := _member(serf, node)) else {}
     needs_agent = tags.get(settings.namespace) == VOTER_TAG and not has_handler(settings, serf)
     if not needs_agent and tag_name(settings.namespace) not in tags:
-        return Finding("direct", OK, "no agent passes messages on here, so they travel by Serf")
+        return Finding("direct", OK, "this node does not use `polity agent`, so messages go through Serf")
     return Finding(
         "direct",
         WARN,
-        f"messages travel by Serf, which takes longer, because no agent has a socket in {settings.state_dir} "
-        f"({error.strerror})",
-        f"start `polity agent{namespace_words(settings.namespace)}` with this state directory; if it "
-        f"runs, see {_AGENT_LOG}",
+        "messages go through Serf, which is slower, because `polity agent` has no socket in "
+        f"{settings.state_dir} ({error.strerror})",
+        f"start `polity agent{namespace_words(settings.namespace)}` with this state directory; if it is "
+        f"already running, see {_AGENT_LOG}",
     )
 
 
@@ -152,11 +157,13 @@ def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> s
         me = _member(serf, node)
         endpoint = Endpoint.of(me.tags.get(tag, "")) if me else None
         if me is None or endpoint is None:
-            problem = f"its agent has published no port in the tag {tag}"
+            problem = f"its `polity agent` has not published a port in the Serf tag {tag}"
         elif any(_accepts(host, endpoint) for host in _own_hosts(rpc_addr, me, endpoint)):
             return ""
         else:
-            problem = f"its agent does not listen at {endpoint.host or me.addr}, TCP port {endpoint.port}"
+            problem = (
+                f"its `polity agent` is not listening at {endpoint.host or me.addr}, TCP port {endpoint.port}"
+            )
         if not deadline.left_s():
             return problem
         sleep(GOSSIP_TICK_S)
@@ -193,9 +200,9 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
             WARN,
             f"other nodes do not see {node} alive, so their queries may not reach it: "
             + ", ".join(f"{name} shows it {status}" for name, status in others.items()),
-            "if the node has just returned, perhaps with another address, they accept it within two minutes. "
-            "Otherwise open port 7946, TCP and UDP, of this node, and check that `serf members` shows an "
-            "address for this node that the others can reach",
+            "if this node has just come back or changed its address, wait two minutes. Otherwise open its "
+            "port 7946 (TCP and UDP), and check that the other nodes can reach the address that `serf "
+            "members` shows for it",
         )
 
 

@@ -23,8 +23,9 @@ Present = dict[str, Page]
 _TIMEOUT_S = 5
 """Enough for busy hooks, and a person waits this long if no voter answers."""
 _JOIN = (
-    "`serf join ADDRESS` with the address of another node. If it fails, Serf's keys differ, or port 7946, "
-    "TCP and UDP, is closed. `retry_join` in Serf's configuration joins after each start"
+    "run `serf join ADDRESS` with the address of another node. If that fails, check that the encryption "
+    "keys match and port 7946 (TCP and UDP) is open. To rejoin after each start, set `retry_join` in Serf's "
+    "configuration"
 )
 
 
@@ -41,8 +42,8 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         advice = error.hint
         if alive and str(error) == NOBODY_ANSWERED:
             advice = (
-                f"Serf shows {', '.join(sorted(alive))} alive and with the voters' tag. They may be busy: "
-                "run `polity doctor` on each of them, and see its check `voter`"
+                f"Serf shows these voters alive: {', '.join(sorted(alive))}. They may be overloaded. Run "
+                "`polity doctor` on each of them, and look at the `voter` line"
             )
         yield Finding("electorate", FAIL, str(error), advice)
         return
@@ -50,19 +51,24 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     status = {member.name: member.status for member in members}
     is_alone = not any(name != node and word == MemberStatus.ALIVE for name, word in status.items())
     if electorate is None:
-        advice = "found one with `polity found`"
+        advice = "to bootstrap it, run `polity found`"
         if any(member.expects for member in members):
             advice = JOIN_HINT
         elif is_alone:
             advice = (
-                "to use polity on this machine alone, run `polity found --expect 1`. But if this node "
-                f"belongs to a cluster, it must join that first: {_JOIN}"
+                "to use polity on this machine alone, run `polity found --expect 1`. If this node belongs "
+                f"to a cluster, join it instead: {_JOIN}"
             )
-        yield Finding("electorate", WARN, "no polity is founded here", advice)
+        yield Finding("electorate", WARN, "the cluster is not bootstrapped yet", advice)
         return
     if electorate.is_joint:
-        text = f"electorate {electorate.epoch} is changing: decisions need a quorum of the old and new voters"
-        yield Finding("electorate", WARN, text, "`polity voters sync` on any node completes the change")
+        text = (
+            f"the voter list (version {electorate.epoch}) is changing, so decisions need a quorum of both "
+            "the old and the new voters"
+        )
+        yield Finding(
+            "electorate", WARN, text, "to complete the change, run `polity voters sync` on any node"
+        )
     tagged = {m.name for m in members if m.is_live_voter}
     present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
@@ -70,7 +76,9 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     reports = read_reports(session, {*present, node}, roles=())
     faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
     for name, fault in faults.items():
-        advice = "free space on that disk or repair it, and never delete the ledger"
+        advice = (
+            "free space on that disk or repair it. Never delete the ledger, which stores the node's votes"
+        )
         yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
     writers = {name: page for name, page in present.items() if name not in faults}
     yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
@@ -78,8 +86,8 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     if is_alone and len(electorate.voters) > 1:
         yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _JOIN)
     elif forgotten:
-        text = f"Serf does not know {', '.join(forgotten)} any more, but the electorate does"
-        advice = f"if the node is gone for good, `polity voters remove {shell_word(forgotten[0])}`"
+        text = f"still on the voter list, but no longer known to Serf: {', '.join(forgotten)}"
+        advice = f"if the node is permanently gone, run `polity voters remove {shell_word(forgotten[0])}`"
         yield Finding("forgotten voters", WARN, text, advice)
     if has_quorum:
         yield from _check_changed_nodes(electorate, node, present, status)
@@ -98,7 +106,7 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         yield from _check_enrolment(electorate, node, present[node].voter, has_quorum, former)
     silent = sorted(tagged - {*present, *rolled_back})
     if silent:
-        text = f"{', '.join(silent)}: the node has the voters' tag, but no voter answers"
+        text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
 
 
@@ -122,22 +130,28 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
     )
     if "cannot write" in status.values():
         text = (
-            f"{answering} of {roll.n} voters count, the quorum is {roll.q}, not counted: {silent or 'none'}"
+            f"{answering} of {roll.n} voters can vote, the quorum is {roll.q}, unable to vote: "
+            f"{silent or 'none'}"
         )
     elif silent:
-        text += f", silent: {silent}"
+        text += f", no answer from {silent}"
     if spare > 0:
         return Finding("quorum", OK, f"{text}: {spare} may still fail")
     unwritable = sorted(e.node for e in roll.voters if status.get(e.node) == "cannot write")
     steps = [f"free disk space or repair the disk on {', '.join(unwritable)}"] if unwritable else []
     has_silent = answering + len(unwritable) < roll.n
     if has_silent:
-        steps.append("bring the silent voters back")
+        steps.append("bring the unreachable voters back")
     advice = ", and ".join(steps)
     if spare < 0:
-        return Finding("quorum", FAIL, text, f"nothing can be decided: {advice}; see `polity voters`")
+        return Finding(
+            "quorum",
+            FAIL,
+            text,
+            f"elections and failover are impossible without a quorum: {advice}; see `polity voters`",
+        )
     if has_silent:
-        advice += "; `polity voters remove NODE` is for a node that is gone for good"
+        advice += "; if a node is permanently gone, run `polity voters remove NODE`"
     if answering == roll.n:
         advice = way_to_spare(roll)
     return Finding("quorum", WARN, f"{text}: none of them may fail", advice)
@@ -150,14 +164,19 @@ def _check_changed_nodes(
     others = sorted({e.node for e in electorate.voters} - {node})
     left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in present]
     if left:
-        advice = "start serf there again; if the node is retired or renamed, run `polity voters sync` here"
-        yield Finding("left voters", WARN, f"{', '.join(left)}: left Serf, but still enrolled", advice)
+        advice = "start Serf there again; if the node was retired or renamed, run `polity voters sync` here"
+        yield Finding(
+            "left voters", WARN, f"{', '.join(left)}: left Serf, but still on the voter list", advice
+        )
     replaced = [
         name for name in others if name in present and electorate.node_of(present[name].voter) is None
     ]
     if replaced:
-        text = f"{', '.join(replaced)}: the node answers with another ledger than the enrolled one"
-        advice = "if the old ledger is lost, as with another disk, `polity voters sync` enrols the new one"
+        text = (
+            f"{', '.join(replaced)}: the node's ledger (its record of votes) was replaced, so its votes do "
+            "not count"
+        )
+        advice = "if the old ledger is lost, for example after a disk replacement, run `polity voters sync`"
         yield Finding("new ledgers", WARN, text, advice)
 
 
@@ -173,27 +192,28 @@ def _check_enrolment(
         yield Finding("enrolment", OK, f"{node} is one of the {electorate.current.n} voters")
         if former:
             text = (
-                f"{former[0]} is still a voter, but its ledger is on this node: it seems to be a former name"
+                f"{former[0]} is still on the voter list, but its ledger is on this node, which may have "
+                "been renamed"
             )
             yield Finding(
-                "former name", WARN, text, f"if it is, `polity voters remove {shell_word(former[0])}`"
+                "former name", WARN, text, f"if so, run `polity voters remove {shell_word(former[0])}`"
             )
     if home is not None:
         return
-    advice = f"`polity voters add {shell_word(node)}` enrols it; agents do so automatically"
+    advice = f"run `polity voters add {shell_word(node)}`, or wait for `polity agent` to add it automatically"
     if node in {e.node for e in electorate.voters}:
-        remedy = f"`polity voters add {shell_word(node)}` enrols the node again"
+        remedy = f"run `polity voters add {shell_word(node)}`"
         if not has_quorum:
-            remedy = "and so many are lost that there is no quorum, see `polity voters rescue --help`"
+            remedy = "and too few voters are left for a quorum, see `polity voters rescue --help`"
         advice = (
-            "the node is enrolled with another ledger. If that ledger was moved, move it back (never restore "
-            f"an old copy); if it is lost, {remedy}"
+            "this node became a voter with a different ledger. If that ledger was moved, move it back "
+            f"(never restore an old copy); if it is lost, {remedy}"
         )
     elif former:
-        advice = f"the ledger of {former[0]} is here. If this node had that name before, name it so again"
+        advice = f"this node has the ledger of {former[0]}. If the node was renamed, restore its old name"
         if has_quorum:
             advice += f", or run `polity voters replace {shell_word(former[0], node)}`"
-    text = f"the voter of {node} is not enrolled, so its votes do not count"
+    text = f"{node} is not on the voter list with its current ledger, so its votes do not count"
     yield Finding("enrolment", FAIL, text, advice)
 
 
@@ -209,15 +229,17 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
         copies = sorted(names - {home or ""})
         text = f"{', '.join(copies)} answers with the voter id of {home}: its ledger is a copy"
         if home is None:
-            text = f"{', '.join(copies)} answer with one voter id, {voter.hex()}: their ledger was copied"
+            text = (
+                f"{', '.join(copies)} answer with the same voter id, {voter.hex()}: their ledger was copied"
+            )
         yield Finding(
             "copies",
             # The copy's votes do not count, so only the node with the copy loses its vote.
             FAIL if node in copies else WARN,
             text,
-            "votes of a copy do not count. Stop the voter there, move its ledger away and start it again: "
-            "the node comes back as a voter of its own. `polity voters add NODE` enrols it; agents do so "
-            "automatically",
+            "votes from a copied ledger do not count. On the node with the copy, stop `polity agent` (or "
+            "Serf, if it uses the hook), move its ledger away, and start it again. If the node is not added "
+            "automatically, run `polity voters add NODE`",
         )
 
 
@@ -228,10 +250,12 @@ def _check_record(electorate: Electorate, node: str, present: Present) -> Findin
     newest = max(present[name].epoch for name in enrolled | {node})
     records = {present[name].digest for name in enrolled if present[name].epoch == newest}
     if mine.epoch < newest or not mine.polity:
-        text = f"{node} knows electorate {mine.epoch}, other nodes know {newest}"
-        return Finding("record", WARN, text, "the next operation on this node brings the newer record")
+        text = f"{node} has voter list version {mine.epoch}, but other nodes have version {newest}"
+        return Finding(
+            "record", WARN, text, "no action is needed: the next operation on this node updates the list"
+        )
     if len(records | {mine.digest}) > 1:
-        text = f"voters have different records of electorate {newest}"
+        text = f"the voters have different copies of voter list version {newest}"
         advice = "a ledger was modified or copied; compare the output of `polity voters` on each node"
         return Finding("record", FAIL, text, advice)
-    return Finding("record", OK, f"{node} knows electorate {newest}, as the other nodes do")
+    return Finding("record", OK, f"{node} has voter list version {newest}, like the other nodes")

@@ -37,8 +37,9 @@ def suspicion(settings: Settings, config: SerfConfig) -> Unfit | None:
         return error
     if has_lost_address(config) and (change := identity.doubt()):
         return Unfit(
-            f"this machine may be a copy of {identity.node}: it {change}, and lacks that node's address",
-            hint=f"{identity.hint(join)}. Give the new --address too",
+            f"this machine may be a copy of {identity.node}: it {change}, and does not have that node's "
+            "address",
+            hint=f"{identity.hint(join)}. Also pass the new address with --address",
         )
     return None
 
@@ -52,7 +53,7 @@ def main() -> int:
     config = read_serf_config(settings.rpc_addr)
     identity = identity_of(settings, config)
     if error := identity.copy_error(join_command(config)):
-        by_hand = f"If it is no copy, and you have set Serf up by hand, move {identity.path} away"
+        by_hand = f"If it is not a copy, and you configured Serf yourself, move {identity.path} away"
         sys.stderr.write(f"polity: {error}\n  {error.hint}. {by_hand}\n")
         return os.EX_CONFIG
     return 0

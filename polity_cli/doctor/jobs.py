@@ -14,9 +14,14 @@ from polity_cli.system.unit_files import read
 
 def check_jobs() -> Iterator[Finding]:
     for units in JobUnits.all() if systemd.is_running() else ():
-        again = f"repeat `polity job add`; `systemctl cat {units.service}` shows the options"
+        again = f"run `polity job add` again; `systemctl cat {units.service}` shows the current options"
         if (job := units.definition()) is None:
-            yield Finding("jobs", WARN, f"{units.service} is not as `polity job add` wrote it", again)
+            yield Finding(
+                "jobs",
+                WARN,
+                f"{units.service} was modified after `polity job add` wrote it, or cannot be read",
+                again,
+            )
             continue
         problems = [*problems_of(job), *((problem, again) for problem in _wrong_times(units, job))]
         for problem, advice in problems:
@@ -31,7 +36,10 @@ def _wrong_times(units: JobUnits, job: JobDefinition) -> Iterator[str]:
         return
     try:
         if _times(read(path_of(units.timer))) != _times(units.timer_text(job)):
-            yield "its timer differs from its schedule, after an edit or new rules for its time zone"
+            yield (
+                "its timer differs from its schedule, because the timer was edited or the time zone rules "
+                "changed"
+            )
     except BadInput as error:
         yield str(error)
 

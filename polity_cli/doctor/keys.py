@@ -25,10 +25,10 @@ def check_keys(serf: SerfClient) -> Iterator[Finding]:
     # Serf does not report which key is in use, so the advice may repeat a step, which is harmless.
     where, steps = "on all nodes that are alive", "`serf keys -use NEW && serf keys -remove OLD`"
     if any(count < answer.num_resp for count in answer.keys.values()):
-        where, steps = "but some nodes lack one", f"`serf keys -install NEW`, then {steps}"
+        where, steps = "and some nodes do not have all of them", f"`serf keys -install NEW`, then {steps}"
     yield Finding(
         "keys",
         WARN,
-        f"a change of Serf's key is not finished: there are {len(answer.keys)} keys, {where}",
-        f"`serf keys -list` shows them. When all nodes are alive and have a `keyring_file`: {steps}",
+        f"a rotation of Serf's encryption key is not finished: there are {len(answer.keys)} keys, {where}",
+        f"`serf keys -list` shows them. When all nodes are alive and have a `keyring_file`, run {steps}",
     )

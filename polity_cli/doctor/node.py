@@ -44,7 +44,8 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "state directory",
             FAIL,
             f"{path} cannot be written by this user",
-            "run this as the user that serf runs as, or set POLITY_STATE_DIR (--state-dir) for both",
+            "run this command as Serf's user, or set POLITY_STATE_DIR (--state-dir) to the same writable "
+            "directory for Serf and for your commands",
         )
         return
     kind = _file_system(existing)
@@ -55,14 +56,14 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "state directory",
             WARN,
             f"{path} is on {kind}, which loses its content at a reboot",
-            "move it to a disk: a voter that loses its ledger must be enrolled again",
+            "move it to a disk: a voter that loses its ledger cannot vote until it is added again",
         )
     elif space.disk_fault or space.is_disk_low:
         yield Finding(
             "state directory",
             WARN,
             f"only {free_mb} MB are free at {path}",
-            "free some space, and never delete the ledger",
+            "free some space. Never delete the ledger, which stores this node's votes",
         )
     else:
         missing = "" if os.path.isdir(path) else "does not exist yet; "
@@ -85,9 +86,9 @@ def check_hook() -> Finding:
     """Whether polity-hook is installed."""
     path = hook_path()
     if path is None:
-        advice = "install the package with its scripts, unless `polity agent` votes on this node"
+        advice = "reinstall polity, or ignore this if the node runs `polity agent`"
         return Finding("hook", WARN, "polity-hook is not installed", advice)
-    return Finding("hook", OK, f"{path} is installed; the check `voter` shows whether serf runs it")
+    return Finding("hook", OK, f"{path} is installed; the `voter` check shows whether Serf runs it")
 
 
 def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:
@@ -95,14 +96,17 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
     path = ledger_path(settings.state_dir, settings.namespace, node)
     if os.path.exists(path) and os.stat(path).st_uid != os.geteuid() and not os.access(path, os.R_OK):
         yield Finding(
-            "ledger", WARN, f"this user may not read {path}", "to check it, run doctor as its owner"
+            "ledger",
+            WARN,
+            f"this user may not read {path}",
+            "to check it, run `polity doctor` as the file's owner",
         )
         return
     try:
         ledger = Ledger.open_existing(path, node)
         if ledger is None:
-            advice = "the voter creates it with its first answer" if votes else ""
-            yield Finding("ledger", WARN if votes else OK, f"there is none yet at {path}", advice)
+            advice = "polity creates it when this node first answers a query" if votes else ""
+            yield Finding("ledger", WARN if votes else OK, f"{path} does not exist yet", advice)
             return
         damage = ledger.check()
         polity = NO_POLITY if damage else ledger.me().polity
@@ -111,17 +115,23 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
         yield Finding("ledger", FAIL, str(error), error.hint)
         return
     if damage:
-        yield Finding("ledger", FAIL, f"{path} is damaged: {damage[0]}", "move it away and keep it")
+        yield Finding(
+            "ledger",
+            FAIL,
+            f"{path} is damaged: {damage[0]}",
+            "move the file out of the state directory, and keep it; polity then creates a new ledger",
+        )
     else:
         yield Finding("ledger", OK, path)
     for record, report in reports_on(path, polity):
         yield Finding(
             "rescue",
             WARN,
-            f"{report.get('user', 'somebody')} made {node} the only voter of a new polity at "
-            f"{report.get('when', 'some time')}: earlier decisions that this node did not know are lost",
-            f"see {record}. When no ledger of polity {report.get('old_polity', 'before')} is in use any more "
-            "and you have checked all roles, move that file away to clear this warning",
+            f"{report.get('user', 'somebody')} ran `polity voters rescue` on {node} at "
+            f"{report.get('when', 'some time')}: any decisions that this node had missed are lost",
+            f"see {record}. When no node uses a ledger of the old cluster "
+            f"{report.get('old_polity', '(unknown)')} and you have checked all roles, move that file away "
+            "to clear this warning",
         )
 
 
@@ -142,8 +152,8 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
         yield _silence(settings, node, program, has_ledger, timeout_s)
         return
     if len(answers) > 1:
-        text = f"{len(answers)} answers came to one query to {node}"
-        yield Finding("answers", WARN, text, "if two nodes have this name, give each a name of its own")
+        text = f"one query to {node} received {len(answers)} answers"
+        yield Finding("answers", WARN, text, "if two nodes have this name, rename one of them")
     yield from _check_answer(settings, node, answers[0], took_ms)
 
 
@@ -201,8 +211,8 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"start `polity agent --vote{words}`, or configure serf with the output of "
-            f"`polity serf-config{words}`. If the node should no longer vote, remove the tag"
+            f"start `polity agent --vote{words}`, or configure Serf with the output of `polity "
+            f"serf-config{words}`. If the node should no longer vote, remove its voter tag"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"
@@ -210,8 +220,8 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
         advice = "see its log (journalctl -u polity), and restart it"
     else:
         advice = state_dir_obstacle(settings, read_serf_config(settings.rpc_addr).uid) or (
-            "serf runs its event handlers one by one, and its log names slow ones (`Script ... slow`). The "
-            "hook logs its errors to syslog (journalctl -t polity-hook), or to the file POLITY_HOOK_LOG"
+            "Serf runs its event handlers one at a time, so look for `Script ... slow` in its log. For "
+            "errors of polity-hook, run `journalctl -t polity-hook`, or read the file set in POLITY_HOOK_LOG"
         )
     return Finding("voter", FAIL, text, advice)
 
@@ -222,19 +232,23 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
         reply = codec.decode_reply(payload)
     except codec.Garbled as error:
         text = f"the answer to a query cannot be read: {error}"
-        yield Finding("voter", FAIL, text, "another program answers queries of this name")
+        yield Finding(
+            "voter", FAIL, text, "check whether another Serf event handler answers polity's queries"
+        )
         return
     if isinstance(reply, Refusal) and reply.reason == ROLLED_BACK:
         yield rollback("voter", [node])
         return
     if not isinstance(reply, Page):
-        text = "the answer does not fit the query"
-        yield Finding("voter", FAIL, text, "another program answers queries of this name")
+        text = "the answer does not match the query"
+        yield Finding(
+            "voter", FAIL, text, "check whether another Serf event handler answers polity's queries"
+        )
         return
-    polity = "no polity" if reply.polity == NO_POLITY else f"polity {reply.polity.hex()}"
-    text = f"answers in {took_ms:.0f} ms as {reply.voter.hex()}, of {polity}"
+    polity = "not in a cluster yet" if reply.polity == NO_POLITY else f"in cluster {reply.polity.hex()}"
+    text = f"answers in {took_ms:.0f} ms as {reply.voter.hex()}, {polity}"
     if took_ms > _SLOW_MS:
-        advice = "serf runs its event handlers one after the other: look for a slow one"
+        advice = "Serf runs its event handlers one at a time: look for a slow one in its log"
         yield Finding("voter", WARN, text, advice)
     else:
         yield Finding("voter", OK, text)
@@ -242,8 +256,8 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
         yield Finding(
             "memory",
             WARN,
-            f"the voter that answers has its ledger in another directory than {settings.state_dir}",
-            "give the voter and the commands the same POLITY_STATE_DIR (--state-dir)",
+            f"this node's voter keeps its ledger somewhere other than {settings.state_dir}",
+            "use the same POLITY_STATE_DIR (--state-dir) for your commands as for `polity agent` or the hook",
         )
 
 

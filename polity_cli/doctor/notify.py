@@ -12,7 +12,7 @@ from polity_cli.notify.channel import read_url
 from polity_cli.watch.sinks import DeliveryFailed
 
 _RELOAD = "`systemctl reload polity`"
-_ON_VOTERS = f"put the same table [notify] on every voter, and run {_RELOAD} there"
+_ON_VOTERS = f"add the same [notify] table to polity.toml on every voter, and run {_RELOAD} there"
 
 
 def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
@@ -31,20 +31,32 @@ def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
 def _verdict(settings: Settings, session: Session) -> tuple[str, str, str]:
     node, voters = session.node, peers.living_voters(session)
     if settings.direct is not None and not settings.direct.enabled:
-        text = "without direct connections, each voter's agent sends its own copy of every notification"
-        return WARN, text, "remove enabled = false from the table [direct]"
+        text = "without direct connections, each voter sends its own copy of every notification"
+        return WARN, text, "remove enabled = false from the [direct] table"
     senders = sorted(peers.ask(session, {node, *voters})[0])
     report = read_reports(session, [node], roles=(), fresh_s=None).get(node)
     if report and report.notify_error:
-        text = f"the agent of {node} cannot send notifications: {report.notify_error}"
+        text = f"`polity agent` on {node} cannot send notifications: {report.notify_error}"
         return WARN, text, f"once `polity notify test` succeeds, run {_RELOAD}"
     if node in voters and node not in senders:
         if report is None:
-            text = f"{node} sends no notifications: `polity agent` does not answer, and a hook sends none"
-            return WARN, text, "start the agent, which may run beside a hook: `systemctl enable --now polity`"
-        return WARN, f"the agent of {node} has not read the table [notify] yet", f"run {_RELOAD}"
+            text = f"{node} sends no notifications, because `polity agent` does not answer there"
+            return (
+                WARN,
+                text,
+                "run `systemctl enable --now polity`; this is also safe on a node that uses polity-hook",
+            )
+        return WARN, f"`polity agent` on {node} has not read the [notify] table yet", f"run {_RELOAD}"
     if not senders:
-        return WARN, f"no voter sends notifications, and {node} sends none as a non-voter", _ON_VOTERS
+        return (
+            WARN,
+            f"no voter sends notifications, and {node} cannot send them because it is not a voter",
+            _ON_VOTERS,
+        )
     if len(senders) == 1 < len(voters):
-        return WARN, f"only {senders[0]} sends notifications, so nobody is told if it fails", _ON_VOTERS
+        return (
+            WARN,
+            f"only {senders[0]} sends notifications, so you will not be notified if that node fails",
+            _ON_VOTERS,
+        )
     return OK, f"notifications are sent by one of: {', '.join(senders)}", ""

@@ -9,15 +9,17 @@ SERF_UNIT = "serf.service"
 _PROGRESS = ("Starting", "Log data", "Joining", "Caught signal", "Gracefully", "Reloading")
 """Serf begins errors and progress alike with `==>`."""
 _HINTS = {
-    "address already in use": "another program has that port: `ss -lntup` names the program",
-    "cannot assign requested address": "this machine lacks that address: correct `bind` in /etc/serf, "
-    "or give `polity join` another --address",
+    "address already in use": "another program is using that port: run `ss -lntup` to find it",
+    "cannot assign requested address": (
+        "this machine does not have that address: correct `bind` in /etc/serf, or run `polity join` with a "
+        "different --address"
+    ),
     "encryption key": "the key must be the output of `serf keygen`, the same on all nodes",
-    "name conflict": "another node of the cluster has this name: give this node another one",
+    "name conflict": "another node of the cluster has this name: rename this node",
     "Tags config not allowed": "remove `tags` from Serf's files, and set the tags with `serf tags -set`",
-    "no such file or directory": "create that file or its folder, then run `systemctl restart serf`",
+    "no such file or directory": "create that file or its directory, then run `systemctl restart serf`",
 }
-_DEFAULT_HINT = "correct that in Serf's configuration, then run `systemctl restart serf`"
+_DEFAULT_HINT = "fix Serf's configuration, then run `systemctl restart serf`"
 
 
 def serf_failure() -> SerfUnreachable | None:
@@ -29,13 +31,13 @@ def serf_failure() -> SerfUnreachable | None:
         return SerfUnreachable("Serf's unit is masked", hint="run `systemctl unmask serf`, and start it")
     if error := last_error(systemd.journal(SERF_UNIT)):
         hint = next((hint for words, hint in _HINTS.items() if words in error), _DEFAULT_HINT)
-        return SerfUnreachable(f'Serf does not start, and says: "{error}"', hint=hint)
+        return SerfUnreachable(f'Serf failed to start: "{error}"', hint=hint)
     if unit.state == systemd.SubState.DEAD:
         return SerfUnreachable(
-            "Serf is not started",
+            "Serf is not running",
             hint="run `systemctl start serf`; on a new node, `polity init` or `polity join ADDRESS`",
         )
-    return SerfUnreachable("Serf does not start", hint="as root, `journalctl -u serf` shows Serf's error")
+    return SerfUnreachable("Serf failed to start", hint="run `journalctl -u serf` as root to see the error")
 
 
 def last_error(log: Iterable[str]) -> str:

@@ -32,9 +32,8 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
         yield Finding(
             "watch",
             WARN,
-            f"no program on this node uses the table [watch] in {settings.config}, because `polity agent` "
-            "does not run",
-            "if the hook votes on this node, run `polity watch` with the same options as a service",
+            f"the [watch] table in {settings.config} has no effect, because `polity agent` is not running",
+            "if this node uses polity-hook instead, run `polity watch` as a service with the same settings",
         )
     # Serf names only one handler for each event, and that handler may not be the hook.
     has_member_events = any(
@@ -45,10 +44,10 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
         yield Finding(
             "succession",
             WARN,
-            f"no program on this node uses [roles.{settings.roles[0].role}] in {settings.config}, because "
-            "serf does not start polity-hook with that file when a node fails",
-            f"update serf's configuration with the output of "
-            f"`polity serf-config{namespace_words(settings.namespace)}`, and restart serf",
+            f"[roles.{settings.roles[0].role}] in {settings.config} has no effect, because Serf does not "
+            "start polity-hook with that file when a node fails",
+            "update Serf's configuration with the output of `polity "
+            f"serf-config{namespace_words(settings.namespace)}`, and restart Serf",
         )
 
 
@@ -61,7 +60,7 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
             "stay" if limits.strike_failed_after_s is None else f"after {limits.strike_failed_after_s:g} s"
         )
         text = f"voters that left Serf are removed {left}, failed ones {failed}"
-        text += "; no removal lowers the number of voters that may fail"
+        text += ", but a voter is kept if removing it would reduce fault tolerance"
     return Finding("automatic changes", OK, text)
 
 
@@ -70,13 +69,16 @@ def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]
     used = Counter(map(composed, roles))
     for name, forms in sorted(used.items()):
         if forms > 1:
-            text = f"earlier versions took {forms} forms of the name {name} for different roles"
+            text = (
+                f"an earlier version of polity stored {forms} Unicode forms of the name {name} as separate "
+                "roles"
+            )
             yield Finding(
                 "roles", WARN, text, f"when {name} is vacant, `polity forget {shell_word(name)}` removes one"
             )
     for role in filter(invisible_in, roles):
         text = f"the name of the role {role} has an invisible character, {invisible_in(role)}"
-        yield Finding("roles", WARN, text, f"an election needs the name as bash takes it: {shell_word(role)}")
+        yield Finding("roles", WARN, text, f"to refer to this role in bash, type {shell_word(role)}")
     for policy in settings.roles:
         if composed(policy.role) in used:
             continue
@@ -84,12 +86,12 @@ def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]
         if alike:
             # An invisible character is shown as an escape sequence that TOML accepts.
             is_pasted = invisible_in(alike[0]) is not None
-            why = "which has an invisible character" if is_pasted else "a role in use: case matters"
+            why = "which has an invisible character" if is_pasted else "because names are case-sensitive"
             text = f"[roles.{policy.role}] does not apply to {shell_word(alike[0])}, {why}"
             name = json.dumps(alike[0], ensure_ascii=is_pasted)
             yield Finding("roles", WARN, text, f"write [roles.{name}] in {settings.config}")
         elif invisible := invisible_in(policy.role):
-            text = f"[roles.{policy.role}] is for no role in use: its name has an invisible character"
+            text = f"[roles.{policy.role}] matches no role in use: its name has an invisible character"
             yield Finding("roles", WARN, text, f"retype the name without {invisible}")
         else:
             yield Finding("roles", OK, f"[roles.{policy.role}] is for a role that no node has held yet")

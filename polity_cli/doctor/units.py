@@ -26,7 +26,9 @@ def check_units() -> Iterator[Finding]:
         try:
             problems = [*_problems_of_members(tie), *_problems_of_supervisor(tie)]
         except (Unfit, OSError) as error:
-            problems = [Finding("units", WARN, f"cannot inspect {text}: {error}", "try it as root")]
+            problems = [
+                Finding("units", WARN, f"cannot inspect {text}: {error}", "run `polity doctor` as root")
+            ]
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
 
 
@@ -50,7 +52,7 @@ def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
     supervisor = shell_word(tie.supervisor)
     journal = f"`journalctl -u {supervisor}` has the details"
     if stray := read(tie.stray_file):
-        yield Finding("units", WARN, f"polity has found that {stray}", f"find what has started it; {journal}")
+        yield Finding("units", WARN, f"polity has found that {stray}", f"find out what started it; {journal}")
     try:
         state = state_of(tie, _PATIENCE_S)
     except Unfit as error:
@@ -58,10 +60,10 @@ def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
         return
     record = state.record
     if not state.is_active:
-        text = f"this node does not stand by for {definition.text}"
+        text = f"this node is not a standby for {definition.text}, because its supervisor is not running"
         yield Finding("units", WARN, text, f"run `systemctl enable --now {supervisor}`")
     elif record.mode in (Mode.BLOCKED, Mode.UNFIT):
         yield Finding("units", FAIL, f"{tie.stem}: {record.text}", journal)
     elif record.mode is Mode.STOPPED and definition.services:
         start = f"systemctl start {shell_word(definition.services[0])}"
-        yield Finding("units", WARN, record.text, f"to stand by, run `{start}`")
+        yield Finding("units", WARN, record.text, f"to make this node a standby again, run `{start}`")

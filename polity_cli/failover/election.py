@@ -173,7 +173,7 @@ def _protection(session: Session, seat: str, old: Tenure, deadline: Deadline) ->
     if not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
         return "its service is pinned or may still be running"
     if old.is_leased or uses.needs_runs(session, role, deadline, trust_ledger=False):
-        return "it belongs to a lock, a job or a service, which fail over by their leases"
+        return "it belongs to a lock, a job or a service, and those fail over when their lease expires"
     if role != seat and session.tenure_of(role, deadline=deadline).is_paused:
         return "it is paused"
     # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.

@@ -20,7 +20,7 @@ def main() -> None:
         code = manage_roles(*sys.argv[1:])
     except Exception as error:  # noqa: BLE001 - stderr is /dev/null, so only the log can report it
         is_bug = not isinstance(error, PolityError)
-        logger.error("cannot manage the roles: %s: %s", type(error).__name__, error, exc_info=is_bug)
+        logger.error("cannot manage failover: %s: %s", type(error).__name__, error, exc_info=is_bug)
         code = 1
     sys.exit(code)
 

@@ -200,7 +200,9 @@ class FailoverManager:
         with suppress(NoQuorum):  # a role that this node takes by mistake is given back
             needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(_OPERATION_S))
         if needs_runs and not (known and known.needs_runs):
-            logger.info("%s: is a job or a service, so this node leaves it to the runs", role)
+            logger.info(
+                "%s: is a job or a service, so its [roles] table does not make this node a candidate", role
+            )
         self._uses[role] = _KnownUse(tenure, needs_runs, boottime_s())
         return True
 
@@ -259,14 +261,14 @@ class FailoverManager:
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
         if view.state in absent and not was_absent and policy.recall:
             logger.warning(
-                "%s: %s and is %s in Serf; loses it in %g s unless it comes back",
+                "%s: %s and is %s in Serf; it will lose the role in %g s unless it comes back",
                 role,
                 holder,
                 status or "not listed",
                 policy.takeover_delay,
             )
         elif was_absent and view.state is HolderState.HELD and policy.recall:
-            logger.info("%s: %s and is back; nothing is done", role, holder)
+            logger.info("%s: %s and is back; failover is cancelled", role, holder)
 
     def _read_members(self, session: Session) -> frozenset[str]:
         """Return the nodes that Serf shows alive. If they include no quorum, take-overs are held back."""
@@ -292,10 +294,10 @@ class FailoverManager:
         self._forget_check(role)
         if not problem:
             if self._unfit.pop(role, None):
-                logger.info("%s: this node is fit to take it again", role)
+                logger.info("%s: this node is eligible to take over again", role)
             return True
         if cause_of(self._unfit.get(role, "")) != cause_of(problem):
-            logger.warning("%s: this node is not fit to take it: %s", role, problem)
+            logger.warning("%s: this node is not eligible to take over: %s", role, problem)
         self._unfit[role] = problem
         self._views[role] = self._views[role]._replace(retry_s=boottime_s() + RETRY_S)
         return False
@@ -307,14 +309,14 @@ class FailoverManager:
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
         policy, view = self._policy(role), self._views[role]
-        logger.debug("%s: tries to %s (%s): %s", role, action.value, view.tenure, view.state.value)
+        logger.debug("%s: trying to %s (%s): %s", role, action.value, view.tenure, view.state.value)
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
         try:
             if policy.candidate and is_drained(session, session.node, _deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
                 level = logging.DEBUG if view.failures else logging.INFO
-                logger.log(level, "%s: this node is drained, and leaves it to the others", role)
+                logger.log(level, "%s: this node is drained, so it does not take over", role)
                 return
             if action is Action.ELECT:
                 purpose = Purpose.ELECT

@@ -57,7 +57,7 @@ class HolderState(Enum):
 
 class Action(Enum):
     REPLACE = "take the role from its holder"
-    ELECT = "stand for the vacant role"
+    ELECT = "request the vacant role"
 
 
 class Observation(NamedTuple):

@@ -118,7 +118,7 @@ class FailoverService:
         self._manager.serf_failed()
         self._failures += 1
         logger.warning(
-            "cannot manage the roles (%d failures in a row): %s",
+            "cannot manage failover (%d failures in a row): %s",
             self._failures,
             error,
             extra=occurrence(self._failures),

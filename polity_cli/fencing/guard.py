@@ -132,7 +132,7 @@ def _real_path(state: str) -> str:
     except OSError as error:
         raise GuardError(
             f"the guard cannot use {state}: the current directory is gone",
-            hint="name the file by its full path; nothing was started",
+            hint="use the full path of the file; nothing was started",
         ) from error
 
 
@@ -148,7 +148,7 @@ def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, 
         lock = locks.acquire(f"{path}.lock", _LOCK_TIMEOUT_S, mode=_LOCK_MODE)
         if lock is None:
             raise GuardBusy(
-                f"{path}.lock stays locked: another guard was stopped or hangs while it has the lock",
+                f"cannot lock {path}.lock: another `polity guard` holds the lock, and is suspended or hung",
                 hint=f"to find it: fuser -v {shell_line([f'{path}.lock'])}",
             )
         try:
@@ -225,7 +225,9 @@ def _lock_running(
             return True
         if not is_announced and wait_s and monotonic() - started > _ANNOUNCE_WAIT_S:
             is_announced = True
-            on_wait(f"waiting up to {wait_s:g} s for {found}, which still runs under the guard of {path}")
+            on_wait(
+                f"waiting up to {wait_s:g} s for {found}, which is still running under the guard of {path}"
+            )
         return False
 
     try:
@@ -234,7 +236,7 @@ def _lock_running(
         raise state_file.explain(error, path) from error
     if fd is None and not is_shared():
         raise GuardBusy(
-            f"{found} still runs under the guard of {path} after {wait_s:g} s",
+            f"{found} is still running under the guard of {path} after {wait_s:g} s",
             hint=f"try again, or find it: fuser -v {shell_line([_running_path(path)])}. Term {term} is "
             "recorded, so no command of a lower term starts any more",
         )

@@ -56,15 +56,15 @@ def _load(path: str) -> bytes | None:
         folder = os.path.dirname(path)
         if not os.path.isdir(folder):
             raise GuardError(
-                f"the folder {folder} of the state file does not exist",
-                hint="create it on a local disk of the host that has the resource, or name another file",
+                f"the directory {folder} for the state file does not exist",
+                hint="create it on a local disk of the host that has the resource, or choose another file",
             ) from None
         return None
     try:
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             raise GuardError(
                 f"{path} is not a regular file",
-                hint="name a regular file with --state; it need not exist yet",
+                hint="pass a regular file to --state; it does not have to exist yet",
             )
         return os.read(fd, _MAX_BYTES + 1)
     finally:
@@ -119,8 +119,9 @@ def _decode(data: bytes, path: str) -> GuardState:
         problem = "is damaged"
     raise GuardError(
         f"{path} {problem}, so the highest term is not known",
-        hint="if the file is not the guard's, name another one. Otherwise move it away, and record the "
-        f"current term, which `polity who` shows: polity guard {shell_option('--state', path)} --term N",
+        hint="if the file belongs to another program, choose a different one. Otherwise move it away, and "
+        f"record the current term, which `polity who` shows: polity guard {shell_option('--state', path)} "
+        "--term N",
     )
 
 

@@ -48,13 +48,16 @@ def check_command(job: JobDefinition, warn: Warn) -> None:
         may_be_on_its_disk = os.path.isabs(name) or "PATH" in job.variables or in_job
         if not (job.with_service and may_be_on_its_disk):
             raise
-        warn(f"{error}. That is fine if it comes with a disk of {job.with_service}")
+        warn(f"{error}. You can ignore this if it is on a disk that {job.with_service} mounts")
     if in_shell and in_job and not os.path.samefile(in_shell, in_job):
         warn(f"the job runs {in_job}, while your shell runs {in_shell}")
     if any("\\%" in word for word in job.argv):
-        warn("the command has \\%, as a crontab needs it. A job keeps the backslash, so write % alone")
+        warn(
+            "the command contains \\%, which is only needed in a crontab. A job keeps the backslash, so "
+            "write % alone"
+        )
     if error_text := _syntax_error(job):
-        warn(f"the shell will probably refuse the command, so check its quotes: {error_text}")
+        warn(f"the command seems to have a shell syntax error, so check its quotes: {error_text}")
 
 
 def _syntax_error(job: JobDefinition) -> str:
@@ -79,11 +82,11 @@ def _syntax_error(job: JobDefinition) -> str:
 
 def _not_found_hint(name: str, in_shell: str | None) -> str:
     if in_shell:
-        return f"a job does not get your PATH: write {shell_line([in_shell])}"
+        return f"a job does not inherit your PATH: use the full path, {shell_line([in_shell])}"
     if name in _SHELL_WORDS or " " in name:
         return "only a shell can run that: put the whole command in single quotes after --shell"
     if "=" in name and "/" not in name.partition("=")[0]:
-        return f"to set a variable, give {shell_line(['--env', name])} before the command"
+        return f"to set a variable, put {shell_line(['--env', name])} before the command"
     return ""
 
 
@@ -95,20 +98,20 @@ def check_node(job: JobDefinition, settings: Settings, tied: Container[str], war
     old = JobUnits.of(job.role).definition()
     if old is not None and not belongs_to(old, settings):
         raise BadInput(
-            f"this machine has a job {job.role} for another namespace or another Serf",
+            f"this machine already has a job {job.role} for another namespace or another Serf agent",
             hint="choose another name, or first use `polity job remove`",
         )
 
 
 def _check_timer(schedule: Schedule) -> None:
     """Raise BadInput unless systemd understands the schedule. A timer would just skip a wrong line."""
-    hint = "give --time-zone with a name of `timedatectl list-timezones`, such as Europe/Berlin"
+    hint = "use --time-zone with a name from `timedatectl list-timezones`, such as Europe/Berlin"
     if schedule.zone in ("", "localtime"):
-        raise BadInput("the time zone of this machine has no name that other nodes would know", hint=hint)
+        raise BadInput("cannot determine the name of this machine's time zone", hint=hint)
     try:
         systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, datetime.now(UTC)))
     except Unfit as error:
-        raise BadInput(f"systemd cannot follow {schedule}: {error}", hint=hint) from None
+        raise BadInput(f"systemd does not accept the schedule {schedule}: {error}", hint=hint) from None
 
 
 def check_cluster(
@@ -122,8 +125,8 @@ def check_cluster(
     next_time = job.schedule.next(datetime.now(UTC))
     if tenure.has_had(slot_at(int(next_time.timestamp()))):
         warn(
-            f"{role} has used the slot {tenure.slot}, and skips all times that sort before it. "
-            "Check the clocks, or choose another name"
+            f"{role} has already run for the slot {tenure.slot}, so all runs scheduled before that will be "
+            "skipped. Check the clocks, or choose another name"
         )
     if tenure.is_paused:
         warn(f"{role} is paused until `polity resume {shell_word(role)}`")
@@ -149,7 +152,7 @@ def _check_service(session: Session, job: JobDefinition, deadline: Deadline) -> 
     services = sorted({composed(work.role) for work in all_work if work.kind == Kind.SERVICE})
     if job.with_service in services:
         return
-    known = f"The nodes report {', '.join(services)}" if services else "No node reports a service"
+    known = f"The known services are {', '.join(services)}" if services else "No node reports a service"
     raise BadInput(
         f"{job.role} cannot run with {job.with_service}, which is not the role of a service",
         hint=f"add that service first, or correct --with. {known}",
@@ -163,6 +166,6 @@ def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> 
 
 def _is_a_service(role: str) -> BadInput:
     return BadInput(
-        f"{role} is the role of a service, so the job would never get it",
-        hint=f"choose another name. If that service is gone: `polity forget {shell_word(role)}`",
+        f"{role} is the role of a service, so a job cannot use that name",
+        hint=f"choose another name. If that service no longer exists, run `polity forget {shell_word(role)}`",
     )

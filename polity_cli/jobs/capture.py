@@ -167,7 +167,7 @@ class _Forwarder:
             data = bytes(self._backlog[:_WRITE_BYTES])
             del self._backlog[:_WRITE_BYTES]
             if self._dropped:
-                notice = b"\npolity: %d bytes of output came too fast, and are left out\n" % self._dropped
+                notice = b"\npolity: dropped %d bytes of output that arrived too fast\n" % self._dropped
                 data = notice + data
                 self._dropped = 0
             self._is_writing = True

@@ -42,7 +42,7 @@ class CapturedCommand(SupervisedCommand):
             program.check_startable(self._definition)
         except (CheckFailed, BadInput, NotStarted) as error:
             if job.wait and str(error) != self._why_waiting:
-                logger.info("%s does not start here for now: %s", job.role, error)
+                logger.info("%s cannot start on this node yet: %s", job.role, error)
             self._why_waiting = str(error)
             raise check_failed(str(error), str(error), error.hint) from None
 

@@ -13,13 +13,14 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
     """Return the line for a job. `polity` starts this program. Raises BadInput."""
     if job.schedule.zone != zone_name():
         raise BadInput(
-            "this machine has no systemd, and cron fires only in the machine's time zone",
-            hint="leave out --time-zone",
+            "this machine has no systemd, and cron supports only the machine's own time zone",
+            hint="omit --time-zone",
         )
     if job.with_service:
         raise BadInput(
-            "this machine has no systemd, and a line in a crontab cannot follow a service",
-            hint="leave out --with, and give the job's role an only_if that tests the service",
+            "this machine has no systemd, and a crontab entry cannot follow a service",
+            hint="omit --with, and set only_if in the job's [roles.NAME] table to a command that tests the "
+            "service",
         )
     argv = with_environment(job.argv, job.variables, job.chdir) if job.env or job.chdir else job.argv
     fields = schedule_of(job.schedule.line)
@@ -27,7 +28,8 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
     command = shlex.join([*polity, "run", *options, "--", job.role, *argv])
     if not command.isprintable():
         raise BadInput(
-            "this machine has no systemd, and a crontab cannot hold a line break or a control character",
+            "this machine has no systemd, and a crontab entry cannot contain a line break or a control "
+            "character",
             hint="put the command into a script",
         )
     # cron ends a command at %, and drops a backslash before % or \. So each backslash gets '' after it.

@@ -13,9 +13,9 @@ from polity_cli.jobs.schedule import Schedule, ScheduleEffect, effect_of_change
 from polity_cli.wire.report import Origin, WorkReport
 
 _EFFECTS = {
-    ScheduleEffect.NONE: "the change causes no extra run, and skips none",
-    ScheduleEffect.EXTRA: "the change causes an extra run",
-    ScheduleEffect.SKIPPED: "the change skips a run, which `polity job run` can make up for",
+    ScheduleEffect.NONE: "the new schedule causes no extra run, and skips none",
+    ScheduleEffect.EXTRA: "the new schedule causes an extra run",
+    ScheduleEffect.SKIPPED: "the new schedule skips a run; to make up for it, use `polity job run`",
 }
 
 
@@ -41,7 +41,7 @@ def rescheduling(old: JobDefinition | None, new: Schedule, now: datetime) -> Res
         dropped = new.shown(old.schedule.next(now))
     except BadInput:  # this node may have lost the old time zone
         return Rescheduling(now_at)
-    old_times = f"  {old.schedule} was last due {last}, and next {dropped}"
+    old_times = f"  the old schedule {old.schedule} was last due {last}, and would next be due {dropped}"
     return Rescheduling(now_at, effect, (_EFFECTS[effect], old_times))
 
 
@@ -62,9 +62,9 @@ def about_other_nodes(job: JobDefinition, others: Mapping[str, WorkReport], now:
     command = report_of(job).command
     added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
     if nodes := [node for node, work in added.items() if work.command != command]:
-        yield f"the job has another command on {', '.join(nodes)}"
+        yield f"the job has a different command on {', '.join(nodes)}"
     if nodes := [node for node, work in others.items() if work.with_service != job.with_service]:
-        yield f"the job differs in --with on {', '.join(nodes)}, and each node follows its own line"
+        yield f"the job's --with option differs on {', '.join(nodes)}; each node uses its own definition"
 
 
 def _about_schedule(own: Schedule, theirs: Schedule, nodes: list[str], now: datetime) -> Iterator[str]:

@@ -18,7 +18,7 @@ _LOCK_FOLDER = "/run/polity-job-locks"
 def check_root() -> None:
     """Raise Unfit unless this process can change and start units."""
     if not systemd.is_running():
-        raise Unfit("systemd does not run this machine's services", hint="use `polity run --slot` with cron")
+        raise Unfit("systemd is not running on this machine", hint="use `polity run --slot` with cron")
     if os.geteuid():
         raise Unfit("only root can change or start a job", hint="run it with sudo")
 
@@ -33,7 +33,7 @@ def changing(units: JobUnits) -> Iterator[None]:
     except OSError as error:
         raise Unfit(
             f"cannot write in {_LOCK_FOLDER}: {error.strerror}",
-            hint="correct that, and run this command again",
+            hint="fix the problem, and run this command again",
         ) from None
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)

@@ -70,7 +70,7 @@ def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
     if not _may_be_on_shared_disk(job):
         yield from _missing_files(job, units)
     if zone_named(job.schedule.zone) is None:
-        yield "its time zone is unknown", f"install tzdata, with {job.schedule.zone}"
+        yield "its time zone is unknown", f"install a version of tzdata that includes {job.schedule.zone}"
     try:
         program.account_of(job.user)
     except BadInput:
@@ -94,4 +94,4 @@ def _missing_files(job: JobDefinition, units: JobUnits) -> Iterator[tuple[str, s
     if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", program.PATH)):
         yield "its program is missing or not executable", f"install {name}"
     if job.chdir and program.is_missing(job.chdir):
-        yield "its folder is missing", f"create {job.chdir}"
+        yield "its working directory is missing", f"create {job.chdir}"

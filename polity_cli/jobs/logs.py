@@ -15,9 +15,15 @@ from polity_cli.system.clock import Deadline
 _WHY_MISSING = {
     OutputState.PRIVATE: "the output is private: run this command as root on {node}",
     OutputState.NOT_KEPT: "{node} has not kept this output: try `{journal}` there",
-    OutputState.NOT_ADDED: "{node} has no such job of `polity job add`: see cron's mail or the journal there",
-    OutputState.UNREADABLE: "the agent on {node} cannot read the output: run this command as root there",
-    OutputState.NO_ANSWER: "no agent answers on {node}, which has the output: run this command as root there",
+    OutputState.NOT_ADDED: (
+        "the job was not added with `polity job add` on {node}: check cron's mail or the journal there"
+    ),
+    OutputState.UNREADABLE: (
+        "`polity agent` on {node} cannot read the output: run this command as root there"
+    ),
+    OutputState.NO_ANSWER: (
+        "the output is on {node}, but `polity agent` does not answer: run this command as root there"
+    ),
 }
 
 

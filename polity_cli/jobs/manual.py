@@ -84,7 +84,9 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
     """
     units = JobUnits.of(role)
     report = Path(report_path(role))
-    busy = Busy(f"nothing was started: `polity job run` already runs {role} on this node", hint=_hint(role))
+    busy = Busy(
+        f"nothing was started: `polity job run` is already running {role} on this node", hint=_hint(role)
+    )
     try:
         files.make_private_folder(_FOLDER)
         with suppress(FileExistsError):
@@ -102,8 +104,9 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
         raise busy from None
     except (OSError, ValueError) as error:
         raise Unfit(
-            f"{units.manual} has left no result: {error}",
-            hint=f"`journalctl -u {units.manual}` says why, and `polity slots` whether the job has run",
+            f"cannot get the result of {units.manual}: {error}",
+            hint=f"run `journalctl -u {units.manual}` to see why, and `polity slots {shell_word(role)}` to "
+            "see whether the job ran",
         ) from None
 
 

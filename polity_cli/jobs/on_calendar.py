@@ -34,8 +34,9 @@ def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
     cron = CronSim(schedule_of(schedule.line), now)
     if min(cron.days) < 0 or not all(isinstance(day, int) for day in cron.weekdays):
         raise BadInput(
-            f"{schedule.line!r} has L or #, which cron does not know",
-            hint="name the days by numbers: '0 3 1-7 * */7' is the first Sunday of each month",
+            f"{schedule.line!r} uses L or #, which cron does not support",
+            hint="specify the days as numbers: for example, '0 3 1-7 * */7' is the first Sunday of each "
+            "month",
         )
     return [*_usual_lines(cron, schedule.zone), *_lines_for_clock_changes(schedule, now.year)]
 

@@ -100,7 +100,9 @@ def _allowed(limit: Limit) -> Limit:
     trial = subprocess.run([_tool("prlimit"), limit.option, "--", _tool("true")], capture_output=True)
     if trial.returncode == 0:
         return limit
-    logger.warning("this machine does not allow the %s of limits.conf: the job gets %d", limit.item, own_hard)
+    logger.warning(
+        "this machine does not allow the %s limit in limits.conf, so the job uses %d", limit.item, own_hard
+    )
     return limit.within(own_hard)
 
 
@@ -119,8 +121,8 @@ def check_startable(job: JobDefinition) -> None:
         path = shutil.which(job.argv[0]) or job.argv[0]
     if job.chdir and not os.path.isdir(job.chdir):
         raise BadInput(
-            f"this node has no folder {job.chdir}",
-            hint=f"create it with `{shell_line(['mkdir', '-p', job.chdir])}`, or give another --chdir",
+            f"the directory {job.chdir} does not exist on this node",
+            hint=f"create it with `{shell_line(['mkdir', '-p', job.chdir])}`, or use a different --chdir",
         )
     _check_permission(job.user, path, "start")
     if job.chdir:
@@ -147,7 +149,7 @@ def _check_permission(user: str, path: str, verb: str) -> None:
     if done.returncode:
         raise BadInput(
             f"the user {user} cannot {verb} {path}: {done.stderr.strip() or 'permission denied'}",
-            hint="check its permissions, and those of the folders above it",
+            hint="check its permissions, and those of its parent directories",
         )
 
 

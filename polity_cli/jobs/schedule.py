@@ -34,7 +34,7 @@ class Schedule(NamedTuple):
         if (found := zone_named(self.zone)) is None:
             raise BadInput(
                 f"the time zone {self.zone!r} is not known on this node",
-                hint="give a name of `timedatectl list-timezones`, such as Europe/Berlin, or install tzdata",
+                hint="use a name from `timedatectl list-timezones`, such as Europe/Berlin, or install tzdata",
             )
         return found
 

@@ -39,7 +39,11 @@ def cron_umask(user: str) -> int | None:
     try:
         return int(systemd.run(sys.executable, "-P", "-m", __name__, user, rules))
     except (Unfit, ValueError) as error:
-        logger.warning("the job gets the umask %03o, because PAM does not tell cron's: %s", _PRIVATE, error)
+        logger.warning(
+            "the job uses the umask %03o, because cron's umask could not be read from PAM: %s",
+            _PRIVATE,
+            error,
+        )
         return _PRIVATE
 
 
@@ -67,7 +71,7 @@ def _print_umask(user: str, rules: str) -> None:
         )
         error = error or pam.pam_open_session(handle, _PAM_SILENT)
     if error:
-        sys.exit(f"PAM's error {error}")
+        sys.exit(f"PAM error {error}")
     sys.stdout.write(str(os.umask(_PRIVATE)))
 
 

@@ -47,8 +47,11 @@ class OwnService:
             return
         why = f"{self._role} is not up on {session.node}"
         if not session.has_agent:
-            why = f"no agent on {session.node} says whether {self._role} is up"
-        logger.debug("%s: its job does not stand here, because its phases are %s", self._role, phases)
+            why = (
+                f"cannot check whether {self._role} is up, because `polity agent` is not running on "
+                f"{session.node}"
+            )
+        logger.debug("%s: not starting its job here, because the service's phases are %s", self._role, phases)
         hint = f"the job runs only where {self._role} is up; see `polity status`"
         if names_other_nodes and (nodes := self._nodes_where_up(session)):
             hint = f"run this command on {' or '.join(nodes)}, where {self._role} is up"

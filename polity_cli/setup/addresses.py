@@ -27,7 +27,8 @@ def parse(text: str) -> GossipAddress:
         return GossipAddress(*parse_address(text, GOSSIP_PORT))
     except BadInput:
         raise BadInput(
-            f"{text!r} is not an address", hint="write 10.0.0.1, 10.0.0.1:7946, [fd00::1]:7946 or a host name"
+            f"{text!r} is not an address",
+            hint="use a host name or an address such as 10.0.0.1, 10.0.0.1:7946 or [fd00::1]:7946",
         ) from None
 
 
@@ -36,5 +37,5 @@ def resolve(address: GossipAddress) -> GossipAddress:
     try:
         found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
-        raise BadInput(f"cannot look up {address.host}: {error}", hint="give its IP address") from None
+        raise BadInput(f"cannot look up {address.host}: {error}", hint="use its IP address instead") from None
     return GossipAddress(str(min(found, key=lambda entry: entry[0])[4][0]), address.port)

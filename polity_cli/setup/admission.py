@@ -43,8 +43,9 @@ def admit(
     if is_local(seed.host) and seed.port == node.address.port:
         raise BadInput(
             f"{seed.short} is this machine",
-            hint="name another node; on the first node run `polity init`. If that node has this address too, "
-            "as on a NAT card, run `polity init` there again with another --address",
+            hint="use the address of another node, or run `polity init` if this is the first node. If both "
+            "nodes have this address, for example on a NAT interface, run `polity init` on the first one "
+            "again with a different --address",
         )
     known = machine.serf.others if machine.serf else ()
     keys = current_keys(machine)
@@ -74,12 +75,16 @@ def _try_keys(
         except scout.WrongKey as error:
             if machine.peers:
                 error.hint = (
-                    f"this node is in another cluster, with {machine.peers[0].name}, and keeps its key"
+                    f"this node is already in another cluster, with {machine.peers[0].name}, so polity will "
+                    "not replace its key"
                 )
                 raise
             foreign = machine.config.without(machine.node_file)
             if source := foreign.source_of("encrypt_key") or foreign.source_of("keyring_file"):
-                error.hint = f"correct the key that {source} names: polity overwrites none of Serf's settings"
+                error.hint = (
+                    f"correct the key that is configured in {source}; polity does not overwrite your Serf "
+                    "settings"
+                )
                 raise
     return attempt(ask() if given is None else given)
 
@@ -106,7 +111,9 @@ def _check_polity(
     namespace = machine.settings.namespace
     everybody = [*admission.members, *([machine.serf.me] if machine.serf else [])]
     if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):
-        raise NotFounded(f"the Serf at {seed.short} has no polity", hint="run `polity init` there first")
+        raise NotFounded(
+            f"polity is not set up in the Serf cluster at {seed.short}", hint="run `polity init` there first"
+        )
     if (electorate := machine.electorate(node.name)) is None:
         return
     theirs = {m.name for m in admission.members if m.tags.get(namespace) == VOTER_TAG} - {node.name}
@@ -117,7 +124,7 @@ def _check_polity(
         is_same = len(theirs & ours) >= max(1, min(electorate.current.q, len(ours)))
     if not is_same:
         raise TwoPolities(
-            f"{node.name} belongs to a polity whose voters are not in the cluster at {seed.short}",
-            hint="if that node was installed anew, run `polity join` there instead. To give up this node's "
-            f"polity and roles, stop polity and serf, and move {machine.settings.state_dir} away",
+            f"{node.name} already belongs to a different cluster from the one at {seed.short}",
+            hint="if the other node was reinstalled, run `polity join` there instead. To give up this "
+            f"node's cluster and roles, stop polity and Serf, and move {machine.settings.state_dir} away",
         )

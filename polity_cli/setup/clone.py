@@ -40,28 +40,29 @@ def as_new_node(machine: LocalMachine, name: str | None, *, is_asked: bool) -> L
     if not is_suspect and not has_lost_address(config):
         if has_other_name:
             raise BadInput(
-                f"this machine is {old} itself, at that node's address",
-                hint="a copy needs a host name and an address of its own first",
+                f"this machine appears to be {old} itself, because it has that node's address",
+                hint="if it is a copy, first give it its own host name and address",
             )
         return machine
     if machine.is_foreign:
         raise BadInput(
-            f"Serf's own configuration calls this node {old}, and polity overwrites none of it",
-            hint=f"end Serf before it can leave as {old} (`systemctl kill -s KILL serf; systemctl stop "
-            f"serf`), change node_name and the address in {config.source_of('node_name')}, move its snapshot "
-            "and tags_file away, start it, and run this command again",
+            f"your Serf configuration names this node {old}, and polity does not overwrite it",
+            hint=f"kill Serf, so that it cannot announce that {old} has left (`systemctl kill -s KILL serf; "
+            "systemctl stop serf`). Then change node_name and the address in "
+            f"{config.source_of('node_name')}, move Serf's snapshot and tags_file away, start Serf, and run "
+            "this command again",
         )
     if not has_other_name and (name is not None or not is_suspect or record.is_named_like_host):
         raise BadInput(
-            f"a new node needs another name than {old}",
-            hint=f"if this machine is a copy, give it another --name. If it is {old} itself, leave "
-            "--new-node out",
+            f"a new node needs a name other than {old}",
+            hint=f"if this machine is a copy, choose a new name with --name. If it is {old} itself, omit "
+            "--new-node",
         )
     runs_by_hand = machine.serf is not None and not (machine.serf_unit and machine.serf_unit.pid)
     if runs_by_hand or (machine.agent_unit is None and is_agent_up(settings, old)):
         raise Unfit(
-            f"Serf or polity's agent runs as {old}, and systemd does not run it",
-            hint="end them with `kill`, and run this command again",
+            f"Serf or `polity agent` is still running as {old}, outside systemd",
+            hint="stop both with `kill`, and run this command again",
         )
     kept = {
         key: value for key, value in config.sources[machine.node_file].items() if key not in ("bind", "tags")
@@ -101,6 +102,6 @@ def move_inherited_files(machine: LocalMachine, original: Original) -> str:
     except OSError as error:
         raise Unfit(
             f"cannot move the files of {original.name} away: {error}",
-            hint="correct that, and run this command again",
+            hint="fix the problem, and run this command again",
         ) from None
     return folder

@@ -24,7 +24,7 @@ failed() { failures="${failures:+$failures, }$1"; }"""
 _END = """\
 if [ -n "$failures" ]; then
     printf 'polity: `add` has failed for: %s\\n' "$failures" >&2
-    echo '  correct what it has said above, and run this script again' >&2
+    echo '  fix the errors above, and run this script again' >&2
     exit 1
 fi
 )"""
@@ -53,10 +53,10 @@ def script(lines: Sequence[AddLine], not_carried: Sequence[str]) -> str:
     """Return a script for any POSIX shell, which may read it from stdin. It goes on if a line fails."""
     comments = [_START]
     if not_carried:
-        comments.append("# Not carried:")
+        comments.append("# Not included:")
         comments += [_comment(f"  {note}") for note in not_carried]
     commands = [f"{' '.join(map(_word, line.words))} || failed {_quoted(line.role)}" for line in lines]
-    parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No service and no job.", _END]
+    parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _END]
     return "\n\n".join(parts)
 
 

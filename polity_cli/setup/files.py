@@ -105,7 +105,7 @@ def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_clust
     if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
         raise BadInput(
             f"Serf's own configuration has the tag {namespace}={VOTER_TAG}",
-            hint="remove the tag there, or leave --no-vote out",
+            hint="remove the tag there, or omit --no-vote",
         )
     running = machine.serf.me.tags if machine.serf else {}
     if excess := excess_bytes({name: value for name, value in (current | running | tags).items() if value}):

@@ -13,7 +13,7 @@ from polity_cli.serf.config import SerfConfig
 from polity_cli.system.text import decoded
 
 KEYRING = "/var/lib/serf/keyring"
-WHERE = f"`polity init` on the first node shows the key again, and each node has the key in {KEYRING}"
+WHERE = f"To see the key, run `polity init` again on the first node, or read {KEYRING} on any node"
 _KEY_BYTES = (16, 24, 32)
 
 
@@ -25,14 +25,16 @@ def parse_keys(data: bytes) -> list[str]:
     """Parse one key, or the list of keys in a keyring file. Raises BadInput."""
     if not data.strip():
         raise BadInput(
-            "the cluster's key is missing", hint=f"paste it, pipe it in, or use --key-file: {WHERE}"
+            "the cluster's key is missing", hint=f"paste it, pipe it in, or use --key-file. {WHERE}"
         )
     with suppress(ValueError, TypeError):
         text = unquoted(decoded(data))
         keys: list[str] = json.loads(text) if text.startswith("[") else [text]
         if keys and all(len(base64.b64decode(key, validate=True)) in _KEY_BYTES for key in keys):
             return keys
-    raise BadInput("that is not a key of Serf, which has 24 to 44 characters of base64", hint=WHERE)
+    raise BadInput(
+        "that is not a valid Serf encryption key, which has 24 to 44 base64 characters", hint=WHERE
+    )
 
 
 def read_keys(path: str) -> list[str]:
@@ -42,7 +44,8 @@ def read_keys(path: str) -> list[str]:
     except OSError as error:
         # The path may be the key itself.
         raise BadInput(
-            f"cannot read the --key-file: {error.strerror}", hint="name a file that has the key"
+            f"cannot read the --key-file: {error.strerror}",
+            hint="pass the path of a file that contains the key",
         ) from None
 
 

@@ -120,8 +120,8 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
     if not config.directory:
         raise BadConfiguration(
             "Serf runs without -config-dir, so it would not read a new file",
-            hint="to use this Serf as it is, start `polity agent --vote` instead. Otherwise add "
-            f"-config-dir={paths.serf_directory} to its command, create the folder, and restart Serf",
+            hint="to use this Serf agent as it is, start `polity agent --vote` instead. Otherwise add "
+            f"-config-dir={paths.serf_directory} to its command, create the directory, and restart Serf",
         )
     if "rpc_addr" not in toml_keys:
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
@@ -137,7 +137,7 @@ def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:
     """Options may come from environment files and scripts, so only a running Serf shows them reliably."""
     if not re.search(rf"serf agent -config-dir={re.escape(directory)}/?\s+[;>]", unit.command):
         raise BadConfiguration(
-            "Serf's unit has options of its own, and is not running",
+            "Serf's systemd unit has custom options, and is not running",
             hint="run `systemctl start serf` first, so that polity can see its settings",
         )
 
@@ -150,7 +150,7 @@ def _running_serf(settings: Settings) -> RunningSerf | None:
             is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
             return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
     except SerfAuthError as error:
-        error.hint = "name a file that contains the running Serf's RPC token with --rpc-auth-file"
+        error.hint = "save the running Serf agent's RPC token in a file, and pass it with --rpc-auth-file"
         if settings.rpc_auth_file:
             error.hint = f"write the running Serf's RPC token into {settings.rpc_auth_file}"
         raise

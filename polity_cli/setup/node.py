@@ -52,7 +52,7 @@ def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddres
     )
     has_agent = not (has_hook or is_bare) if request.has_agent is None else request.has_agent
     if request.has_http and not has_agent:
-        raise BadInput("--http needs `polity agent`, and this node has the hook", hint="use --agent")
+        raise BadInput("--http needs `polity agent`, but this node uses polity-hook", hint="use --agent")
     name = check_name(_name(machine, request.name), "node name", MAX_NODE_BYTES)
     current = _current_address(machine)
     address = _address(machine, request.address, current, seed)
@@ -68,8 +68,8 @@ def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[
         for name, table in (("http", machine.settings.http), ("direct", machine.settings.direct)):
             if table and table.host == former[0]:
                 yield (
-                    f"[{name}] in {machine.paths.config} still has {table.host}: write {address.host} there, "
-                    "and run `systemctl reload polity`"
+                    f"[{name}] in {machine.paths.config} still has {table.host}: change it to "
+                    f"{address.host}, and run `systemctl reload polity`"
                 )
 
 
@@ -81,7 +81,7 @@ def _name(machine: LocalMachine, given: str | None) -> str:
             raise _conflict("--name", f"is called {name}")
         return name
     if given is None and not configured and socket.gethostname().partition(".")[0] == "localhost":
-        raise BadInput("this machine is called localhost", hint="give the node a name of its own with --name")
+        raise BadInput("this machine is called localhost", hint="choose a unique node name with --name")
     return (configured or socket.gethostname()) if given is None else given
 
 
@@ -99,7 +99,7 @@ def _address(
     if (original := machine.original) and original.address and original.address[0] == address.host:
         raise BadInput(
             f"this machine still has the address of {original.name}, {address.host}",
-            hint="give the machine an address of its own, or name another with --address",
+            hint="give the machine its own address, or choose another one with --address",
         )
     return address
 
@@ -120,6 +120,6 @@ def _current_address(machine: LocalMachine) -> GossipAddress | None:
 
 def _conflict(option: str, fact: str) -> BadInput:
     return BadInput(
-        f"Serf is set up already, and its node {fact}",
-        hint=f"leave {option} out, or change Serf's configuration yourself: polity overwrites none of it",
+        f"Serf is already set up, and this node {fact}",
+        hint=f"omit {option}, or change Serf's configuration yourself; polity does not overwrite it",
     )

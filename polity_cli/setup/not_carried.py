@@ -74,7 +74,7 @@ def _files_of_units() -> Iterator[str]:
     states = systemd.show(list(roles), ["FragmentPath", "SourcePath", "DropInPaths", "EnvironmentFiles"])
     for (unit, role), state in zip(roles.items(), states, strict=True):
         files = [f"{path}: a drop-in" for path in _drop_ins(unit, state)]
-        files += [f"{path}: variables" for path in _environment_files(state)]
+        files += [f"{path}: an environment file" for path in _environment_files(state)]
         source = state["SourcePath"] or state["FragmentPath"]
         if unit in members and source and not source.startswith(_OF_PACKAGES):
             files.insert(0, f"{source}: the unit {unit}")
@@ -105,17 +105,17 @@ def _idle_supervisors() -> Iterator[str]:
     for tie, state in zip(ties, states, strict=True):
         if systemd.is_down(state) or state["UnitFileState"] != UnitFileState.ENABLED:
             role = tie.definition().role
-            yield f"the supervisor of {role} is stopped or disabled here, but its line starts it"
+            yield f"the supervisor of {role} is stopped or disabled here, but the script starts it"
 
 
 def _changes_to_jobs() -> Iterator[str]:
     for units, job in _jobs():
         if not (units.is_active() and units.is_enabled()):
-            yield f"the timer of {job.role} is stopped or disabled here, but its line starts it"
+            yield f"the timer of {job.role} is stopped or disabled here, but the script starts it"
         with suppress(BadInput):  # this node has lost the time zone, and `add` will say so
             for path, text in units.files(job, ["polity"]).items():
                 if _settings_in(read(path)) - _settings_in(text):
-                    yield f"{path}: changes by hand, for {job.role}"
+                    yield f"{path}: manual changes, for {job.role}"
 
 
 def _settings_in(unit_text: str) -> set[str]:
@@ -128,14 +128,14 @@ def _files_for_jobs() -> Iterator[str]:
     if JobUnits.all():
         for path in _matches(_READ_BY_JOBS):
             if _SETTING.search(read(path)):
-                yield f"{path}: settings that jobs get"
+                yield f"{path}: settings that apply to jobs"
 
 
 def _values_of_this_node(lines: Sequence[AddLine]) -> Iterator[str]:
     for line in lines:
         names = [f"--{name.replace('_', '-')}" for name in line.options if name in _OF_THE_NODE]
         if names:
-            yield f"what {line.role} names by {', '.join(names)}: another node may need other values"
+            yield f"{line.role} uses {', '.join(names)}: another node may need other values"
 
 
 def _configuration(lines: Sequence[AddLine]) -> Iterator[str]:
@@ -155,7 +155,7 @@ def _configuration(lines: Sequence[AddLine]) -> Iterator[str]:
 def _serf_handlers() -> Iterator[str]:
     for source, settings in read_serf_config(DEFAULT_RPC_ADDR).sources.items():
         if any("polity-hook" not in str(handler) for handler in settings.get("event_handlers", [])):
-            yield f"{source}: event handlers of Serf"
+            yield f"{source}: Serf event handlers"
 
 
 def _other_uses() -> Iterator[str]:

@@ -12,7 +12,10 @@ from polity_cli.system.interfaces import OwnAddress, alternatives, lasting, own_
 
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 """Reserved for documentation, so only a default route leads there."""
-_FORMS = "write an address, an interface or a subnet: 10.0.0.1, eth1, 10.0.0.0/24, or with a port eth1:7946"
+_FORMS = (
+    "use an address, an interface or a subnet, such as 10.0.0.1, eth1 or 10.0.0.0/24. To add a port, write "
+    "eth1:7946"
+)
 
 
 def by_routes(seed: GossipAddress | None) -> str:
@@ -32,8 +35,9 @@ def by_routes(seed: GossipAddress | None) -> str:
     found = [each for each in lasting(own) if not _is_ipv6(each.host)] or lasting(own)
     if len({each.interface.partition(":")[0] for each in found}) != 1:
         raise BadInput(
-            f"this machine has no default route, and these addresses: {_listed(lasting(own))}",
-            hint="name the address at which the other nodes reach this one with --address",
+            "cannot choose an address, because this machine has no default route. Its addresses are: "
+            f"{_listed(lasting(own))}",
+            hint="use --address to specify where the other nodes can reach this one",
         )
     return found[0].host
 
@@ -57,7 +61,7 @@ def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | No
         return _by_host(text, own)
     if not found:
         raise BadInput(
-            f"this machine has no address for other machines {'in' if '/' in place else 'on'} {place}",
+            f"this machine has no usable address {'in' if '/' in place else 'on'} {place}",
             hint=choices(),
         )
     if "/" in place and (exact := [each for each in found if each.host == place.partition("/")[0]]):
@@ -74,7 +78,10 @@ def remark(host: str, *, is_guess: bool) -> str:
     if chosen is None:
         return ""
     if chosen.is_temporary:
-        return f"The address {chosen} is temporary, and the node fails when it is gone: {choices()}"
+        return (
+            f"The address {chosen} is temporary, so this node will drop out of the cluster when the address "
+            f"is removed: {choices()}"
+        )
     if is_guess and (others := alternatives(host, own)):
         return (
             f"Chose the address {chosen}. If the other nodes reach this machine at "
@@ -85,7 +92,7 @@ def remark(host: str, *, is_guess: bool) -> str:
 
 def choices() -> str:
     """Return a hint that lists the addresses for --address."""
-    return f"name a lasting address with --address; this machine has {_listed(lasting(own_addresses()))}"
+    return f"choose a permanent address with --address; this machine has {_listed(lasting(own_addresses()))}"
 
 
 def _by_host(text: str, own: list[OwnAddress]) -> GossipAddress:
@@ -95,7 +102,8 @@ def _by_host(text: str, own: list[OwnAddress]) -> GossipAddress:
         raise BadInput(str(error), hint=f"{_FORMS}. This machine has {_listed(lasting(own))}") from None
     if address.host.startswith("127.") and address.host not in text:
         raise BadInput(
-            f"on this machine {text} means {address.host}, which other machines cannot reach", hint=choices()
+            f"on this machine {text} resolves to {address.host}, which other machines cannot reach",
+            hint=choices(),
         )
     return address
 

@@ -105,9 +105,9 @@ class NodeReadiness:
         ):
             port = self._node.address.port
             raise SerfUnreachable(
-                f"{self._node.name} has joined by TCP, but no node answers by UDP",
-                hint=f"open UDP port {port} between all nodes, and run this command again. If the others "
-                f"cannot reach {self._node.address.host}, give it another --address",
+                f"{self._node.name} has joined over TCP, but no node answers over UDP",
+                hint=f"open UDP port {port} between all nodes, and run this command again. If the other "
+                f"nodes cannot reach {self._node.address.host}, use a different --address",
             )
 
     def await_voter(self, serf: SerfClient) -> None:
@@ -153,7 +153,8 @@ class NodeReadiness:
             found = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
         elif found.spare < 0:
             raise NoQuorum(
-                "too few voters answer for a quorum", hint="`polity voters` names the silent voters"
+                "too few voters answer for a quorum",
+                hint="run `polity voters` to see which voters do not answer",
             )
         return BootstrapProgress(found, tagged, expected)
 

@@ -49,8 +49,8 @@ def check_port(seed: GossipAddress) -> None:
     except ConnectionRefusedError:
         raise ClosedPort(
             f"{seed.host} refuses connections to TCP port {seed.port}",
-            hint="run `polity init` there first; if that has shown another address, join that one, or else "
-            "correct it there with --address. If a firewall rejects the port, open it for TCP and UDP",
+            hint="run `polity init` there first, and join the address that it prints (--address changes "
+            "it). If a firewall rejects the port, open it for TCP and UDP",
         ) from None
     except OSError as error:
         raise ClosedPort(
@@ -79,17 +79,19 @@ def members_at(seed: GossipAddress, key: str) -> list[Member]:
 def join_error(seed: GossipAddress, error: SerfRequestError) -> BadInput | SerfError:
     text = " ".join(str(error).split())
     if "could decrypt" in text:
-        return WrongKey(f"the cluster at {seed.short} has another key", hint=WHERE)
+        return WrongKey(f"the cluster at {seed.short} uses a different encryption key", hint=WHERE)
     if "encryption is not configured" in text:
-        return WrongKey(f"the cluster at {seed.short} has a key, and this node has none", hint=WHERE)
+        return WrongKey(
+            f"the cluster at {seed.short} requires an encryption key, and this node has none", hint=WHERE
+        )
     if "is not encrypted" in text:
         return WrongKey(
-            f"the Serf at {seed.short} has no key",
+            f"the Serf agent at {seed.short} has no encryption key",
             hint="run `polity init` there first. If that cluster is meant to have no key, use --no-key",
         )
     return SerfUnreachable(
-        f'cannot join {seed}, and Serf says: "{text}"',
-        hint=f"give the address of a node with Serf's gossip port, which is usually {GOSSIP_PORT}",
+        f'cannot join {seed}; Serf reports: "{text}"',
+        hint=f"use the address of a node with Serf's gossip port, which is usually {GOSSIP_PORT}",
     )
 
 
@@ -131,7 +133,7 @@ def _temporary_agent(name: str, bind: GossipAddress, key: str) -> Iterator[SerfC
                 with serf:
                     yield serf
                 return
-            raise SerfUnreachable(f'Serf does not start, and says: "{last_error(agent.stdout)}"')
+            raise SerfUnreachable(f'Serf failed to start: "{last_error(agent.stdout)}"')
         finally:
             agent.terminate()
 

@@ -138,8 +138,8 @@ def give_state_to_serf(machine: LocalMachine) -> None:
         os.chown(folder, uid, _SAME_ID)
     except OSError as error:
         raise Unfit(
-            f"cannot give {folder} to Serf's user: {error.strerror}",
-            hint="correct that, and run this command again",
+            f"cannot make Serf's user the owner of {folder}: {error.strerror}",
+            hint="fix the problem, and run this command again",
         ) from None
 
 
@@ -150,7 +150,8 @@ def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
         identity.claim()
     except OSError as error:
         raise Unfit(
-            f"cannot write {identity.path}: {error.strerror}", hint="correct that, and run this command again"
+            f"cannot write {identity.path}: {error.strerror}",
+            hint="fix the problem, and run this command again",
         ) from None
 
 
@@ -170,7 +171,7 @@ def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot write {error.filename or 'a file'}: {error.strerror}",
-            hint="correct that, and run this command again",
+            hint="fix the problem, and run this command again",
         ) from None
     finally:
         os.umask(umask)

@@ -193,8 +193,8 @@ def _check(roles: Collection[str], since: Mapping[str, int], every_s: float) -> 
     watched = {composed(check_role(role)) for role in roles}
     for role, term in since.items():
         if composed(check_role(role)) not in watched and watched:
-            raise BadInput(f"`since` names {role}, which is not one of the watched roles", hint=example)
+            raise BadInput(f"`since` contains {role}, which is not one of the watched roles", hint=example)
         if type(term) is not int or not 0 <= term <= MAX_TERM:
             raise BadInput(f"`since` has {term!r} for {role}, which is not a term", hint=example)
     if not every_s > 0:
-        raise BadInput(f"`every_s` is {every_s}", hint="give the seconds between two queries, more than 0")
+        raise BadInput(f"`every_s` is {every_s}", hint="use a polling interval of more than 0 seconds")

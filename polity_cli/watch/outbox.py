@@ -354,7 +354,7 @@ def _change(fields: dict[str, object]) -> RoleChange:
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise TypeError(f"expected a text, not {value!r}")
+        raise TypeError(f"expected a string, not {value!r}")
     return value
 
 
@@ -378,5 +378,5 @@ def _lock(path: str) -> int:
 def _unusable(path: str, error: OSError) -> BadConfiguration:
     return BadConfiguration(
         f"cannot save pending changes in {path}: {error.strerror or error}",
-        hint="make room on the disk, or check the permissions of the file and its folder",
+        hint="free some disk space, or check the permissions of the file and its directory",
     )

@@ -194,7 +194,7 @@ class Poller:
         self._outbox.set_polity(polity)
         if before not in ("", polity):
             self._log.warning(
-                "the polity is %s now, not %s: its roles are all reported again", polity, before
+                "the cluster ID is now %s instead of %s, so all roles are reported again", polity, before
             )
 
     def _save(self, reading: Reading) -> None:

@@ -187,10 +187,10 @@ class CommandSink:
             self._terminate(process)
             if self._stop_requested.is_set():
                 raise DeliveryStopped
-            raise DeliveryFailed(f"the command ran for more than {self._timeout_s:g} s and was ended")
+            raise DeliveryFailed(f"the command ran for more than {self._timeout_s:g} s and was killed")
         if code:
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
-            raise DeliveryFailed(f"the command ended with {how}")
+            raise DeliveryFailed(f"the command failed with {how}")
 
     def _wait(self, process: subprocess.Popen[bytes]) -> int | None:
         """Return the exit code, or None after a time-out or a stop request."""

@@ -212,7 +212,7 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
             tick_s=_TICK_S,
         )
     except PolityError as error:
-        logger.error("cannot receive events any more, so changes are reported later: %s", error)
+        logger.error("cannot receive Serf events any more, so changes are found only by polling: %s", error)
 
 
 def _sinks(plan: WatchSettings, state: str | None, lines: LineSink | None, stop: Stop) -> list[Sink]:

@@ -64,14 +64,14 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
     except OSError as error:
         raise BadInput(
             f"cannot read the webhook's secret from {path}: {error.strerror}",
-            hint="the file must contain only the secret and be readable by this user; "
-            "openssl rand -hex 32 makes a secret",
+            hint="the file must contain only the secret and be readable by this user; generate a secret "
+            "with `openssl rand -hex 32`",
         ) from error
     as_is = data.strip()
     if len(as_is) < MIN_SECRET_BYTES:
         raise BadInput(
             f"the webhook's secret in {path} has {len(as_is)} bytes; at least {MIN_SECRET_BYTES} are needed",
-            hint="openssl rand -hex 32 makes a good one",
+            hint="generate one with `openssl rand -hex 32`",
         )
     try:
         secret = unquoted(decoded(data)).encode()
@@ -122,7 +122,7 @@ class BoundedRequests:
         """Raises DeliveryFailed and DeliveryStopped."""
         self._unfinished = [request for request in self._unfinished if not request.done()]
         if len(self._unfinished) >= _MAX_HANGING:
-            raise DeliveryFailed(f"{self._receiver}: {_MAX_HANGING} earlier requests have not ended yet")
+            raise DeliveryFailed(f"{self._receiver}: {_MAX_HANGING} earlier requests have not finished yet")
         # The time-outs of a socket limit neither the DNS lookup nor an answer that arrives byte by byte. So
         # the request runs in a thread, which can be abandoned.
         request = run_in_thread("webhook request", post)
@@ -164,8 +164,10 @@ class WebhookSink:
         if 200 <= code < 300:
             return
         if 400 <= code < 500 and code not in _TEMPORARY_REFUSALS:
-            raise DeliveryFailed(f"{self._host()} refuses the change with {code}; it stays pending", pause_s)
-        raise DeliveryFailed(f"{self._host()} answers {code}", pause_s)
+            raise DeliveryFailed(
+                f"{self._host()} rejected the change with HTTP status {code}; it stays pending", pause_s
+            )
+        raise DeliveryFailed(f"{self._host()} returned HTTP status {code}", pause_s)
 
     def _post(self, change: RoleChange) -> _WebhookAnswer:
         try:

@@ -133,7 +133,9 @@ def voters_with_roles(count, **settings):
             ledger.close()
         cluster.add_node()
         cluster.wait_converged()
-        wait_for(lambda: "not enrolled" in node.polity("voters").stdout, 30, "the new voter to answer")
+        wait_for(
+            lambda: "not on the voter list" in node.polity("voters").stdout, 30, "the new voter to answer"
+        )
         yield cluster
 
 

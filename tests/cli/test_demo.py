@@ -70,4 +70,4 @@ def check_cluster(seen):
 def test_two_nodes_are_too_few():
     done = polity("demo", "-n", "2")
     assert (done.returncode, done.stdout) == (2, "")
-    assert "takes 3 to 50 nodes" in done.stderr
+    assert "needs 3 to 50 nodes" in done.stderr

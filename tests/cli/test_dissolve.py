@@ -120,4 +120,4 @@ def test_a_polity_without_a_quorum_can_be_dissolved(cluster: ClusterFactory) -> 
     shown = ask(n1, "dissolve", "--timeout", "5")
     assert shown.code == USAGE, shown
     assert shown.data["roles"] == [{"role": "leader", "holder": "n1", "term": 1, "source": "ledger"}]
-    assert "gives up the only polity, with all its roles" in shown.data["hint"], shown
+    assert "gives up your only cluster and all its roles" in shown.data["hint"], shown

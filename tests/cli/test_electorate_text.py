@@ -54,4 +54,4 @@ def test_during_a_change_the_table_shows_who_joins_and_leaves_and_needs_both_quo
         "  b    alive     answers      62  leaves",
         "  c\\n  failed    ROLLED BACK  630a  joins",
     ]
-    assert last == "NO QUORUM: 2 answer; both the old and the new electorate need a quorum"
+    assert last == "NO QUORUM: 2 answer; a quorum of both the old and the new voters is needed"

@@ -10,7 +10,7 @@ from tests.support.commands import answer_of, polity
 def test_an_unsafe_quorum_is_refused_with_the_reason() -> None:
     done = polity("found", "--percent", "49.9", "--json")
     assert done.returncode == 2
-    assert "elect two nodes" in answer_of(done)["error"]
+    assert "elect different nodes" in answer_of(done)["error"]
 
 
 def test_founding_again_succeeds_unless_the_rule_differs(nodes: DevCluster) -> None:
@@ -19,4 +19,4 @@ def test_founding_again_succeeds_unless_the_rule_differs(nodes: DevCluster) -> N
         assert (answer["outcome"], answer["quorum"], answer["may_fail"]) == ("already_founded", 2, 1)
     for words in (["--min-votes", "3"], ["--percent", "70"], ["--expect", "4"]):
         answer = ask(nodes["n3"], "found", *words, code=8)
-        assert "founded before" in answer["error"]
+        assert "already bootstrapped with" in answer["error"]

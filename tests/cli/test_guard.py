@@ -44,7 +44,7 @@ def test_options_after_the_command_belong_to_it(place: Place) -> None:
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [
-        ((), "give --term, or set POLITY_TERM"),
+        ((), "specify --term, or set POLITY_TERM"),
         (("--term", "0"), "not in the range"),
         (("--term", "-1"), "not in the range"),
         (("--term", "seven"), "not a valid"),
@@ -54,9 +54,9 @@ def test_options_after_the_command_belong_to_it(place: Place) -> None:
         (("--term", "7", "--conflict-exit-code", "256"), "not in the range"),
         (("--term", "7", "--role", " backup"), "blank"),
         (("--term", "7", "--role", ""), "empty"),
-        (("--term", "7", "--json", "--", "true"), "stdout is CMD's"),
-        (("--show", "--term", "7"), "leave out --term"),
-        (("--show", "--", "true"), "leave out CMD"),
+        (("--term", "7", "--json", "--", "true"), "CMD writes to stdout"),
+        (("--show", "--term", "7"), "--show and --term cannot be used together"),
+        (("--show", "--", "true"), "--show and CMD cannot be used together"),
     ],
 )
 def test_invalid_options_are_refused(place: Place, words: tuple[str, ...], complaint: str) -> None:

@@ -58,7 +58,7 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
             "n1",
             True,
             "polity run begins a term of its own",
-            "the node already held the role, and takes a new term for its work",
+            "the node already held the role, and began a new term to start running it",
         ),
         ("n1", False, "nightly", "nightly"),
     ],

@@ -107,7 +107,7 @@ def test_a_bug_is_reported_without_a_traceback_unless_debugging(tmp_path: Path) 
     place = os.pathsep.join([str(tmp_path), str(ROOT)])
     quiet = polity("who", "a", "--json", PYTHONPATH=place)
     assert quiet.returncode == 1
-    assert "bug" in answer_of(quiet)["error"]
+    assert "internal error" in answer_of(quiet)["error"]
     assert "Traceback" not in quiet.stderr
     assert "POLITY_DEBUG" in quiet.stderr
     loud = polity("who", "a", PYTHONPATH=place, POLITY_DEBUG="1")

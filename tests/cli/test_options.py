@@ -38,7 +38,7 @@ def test_a_reason_that_is_shortened_is_reported(capsys):
 
 def test_nan_is_not_a_number_of_seconds() -> None:
     done = shell("$polity run job --grace nan -- true")
-    assert (done.returncode, "give a number of seconds, or 30s" in done.stderr) == (2, True)
+    assert (done.returncode, "use a number of seconds, or a value such as 30s" in done.stderr) == (2, True)
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def progress() -> ProgressLine:
         (Replied("n2", voted(NOW), True), "<-- n2: YES; promised "),
         (Replied("n2", voted(NOW), False), "(ignored: voter 766f746572303031"),
         (Replied("n2", voted(EARLIER), False), "(ignored: late, for an earlier attempt)"),
-        (Replied("n2", voted(b"another!"), False), "(ignored: no query of this command)"),
+        (Replied("n2", voted(b"another!"), False), "(ignored: not a reply to this command)"),
         (Replied("n2\x1b[2J", voted(NOW), True), "<-- n2\\x1b[2J: "),
     ],
 )

@@ -71,7 +71,7 @@ def test_recalling_a_role_that_was_never_held_reports_it_vacant(nodes: DevCluste
 def test_a_holder_in_another_term_keeps_the_role_and_the_error_says_why(nodes: DevCluster) -> None:
     ask(nodes["n1"], "elect", "resigned", code=0)
     _, err = run(nodes["n1"], "resign", "resigned", "--term", "9", code=3)
-    assert "n1 holds resigned in term 1, not in term 9, so it keeps the role\n  leave out --term" in err
+    assert "n1 holds resigned in term 1, not in term 9, so it keeps the role\n  omit --term" in err
     assert run(nodes["n1"], "resign", "resigned", code=0) == (
         "resigned is vacant (term 2); n1 has resigned\n",
         "",
@@ -89,7 +89,7 @@ def test_a_node_can_resign_only_its_own_role(nodes: DevCluster) -> None:
     ask(n1, "elect", "own", code=0)
     other = ask(n2, "resign", "own", code=3)
     assert (other["outcome"], other["holder"]) == ("guard", "n1")
-    assert other["error"] == "n1 holds own (term 1), so n2 cannot give it back"
+    assert other["error"] == "n1 holds own (term 1), so n2 cannot release it"
     done = ask(n1, "resign", "own", "--term", "1", code=0)
     assert (done["outcome"], done["term"]) == ("resigned", 2)
     ask(n1, "resign", "own", code=4)

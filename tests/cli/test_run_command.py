@@ -60,7 +60,7 @@ def test_a_table_for_the_same_name_in_another_case_is_told(
     config = tmp_path / "polity.toml"
     config.write_text("[roles.Web]\ntakeover_delay = 1\n")
     check(Job("web", ("true",)), Options(location=Location(config=str(config))))
-    assert "the table [roles.Web] does not apply to web" in capsys.readouterr().err
+    assert "the [roles.Web] table does not apply to web" in capsys.readouterr().err
     check(Job("db", ("true",)), Options(location=Location(config=str(config))))
     assert capsys.readouterr().err == ""
 

@@ -50,10 +50,10 @@ def test_limits_and_signals_are_read_as_people_write_them(job_of):
     [
         ("--lease 2.5", "whole seconds"),
         ("--lease 0", "not in the range"),
-        ("--lease 3 --grace 30", "--lease and --grace exclude each other"),
+        ("--lease 3 --grace 30", "--lease and --grace cannot be used together"),
         ("--wait-for 0", "above 0"),
         ("--stop-signal HALT", "is not a signal"),
-        ("--stop-signal STOP", "does not end a command"),
+        ("--stop-signal STOP", "does not terminate a command"),
     ],
 )
 def test_bad_values_are_refused(job_of, words, message):

@@ -138,7 +138,7 @@ def test_a_slot_that_is_too_old_is_refused_and_stays_free(nodes: DevCluster) -> 
         ("--slot @daily --retries 10", "not in the range"),
         ("--slot @daily --retry-delay 5", "no effect without --retries"),
         ("--slot @daily --retries 1 --retry-delay nan", "--retry-delay"),
-        ("--slot @daily --retries 1 --no-take-over", "exclude each other"),
+        ("--slot @daily --retries 1 --no-take-over", "cannot be used together"),
         ("--slot-id 7 --start-within 1h", "--start-within needs --slot"),
         ("--slot @daily --start-within 0", "above 0"),
         ("--slot-id monday --retries 1", "ends with a digit"),

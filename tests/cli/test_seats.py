@@ -46,7 +46,7 @@ def test_a_command_learns_its_seat(nodes, tmp_path):
     ("words", "said"),
     [
         (("run", "a", "--max", "2", "--slot-id", "1", "true"), "either a slot or --max"),
-        (("resign", "a", "--max", "2", "--term", "1"), "exclude each other"),
+        (("resign", "a", "--max", "2", "--term", "1"), "cannot be used together"),
         (("elect", "a" * 126, "--max", "10"), "shorten the name by 1 byte"),
         (("who", "a", "--max", "65"), "64"),
     ],

@@ -19,7 +19,7 @@ from tests.support.commands import polity
     [
         (("voters", "--json", "add", "n4"), "put the options after the subcommand add"),
         (("voters", "--watch", "sync"), "put the options after the subcommand sync"),
-        (("voters", "rule"), "give --percent, --min-votes or both"),
+        (("voters", "rule"), "specify --percent, --min-votes or both"),
         (("voters", "rule", "--percent", "49"), "not in the range"),
         (("voters", "add"), "Missing argument"),
         (("voters", "expel", "n4"), "No such command"),
@@ -60,7 +60,7 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
         return found if "n2" in found else None
 
     assert wait_for(rows, 15, "the new node's voter to answer") == {"n1": True, "n2": False}
-    assert "not enrolled: its votes do not count" in run(first, "voters", code=0)[0]
+    assert "not on the voter list: its votes do not count" in run(first, "voters", code=0)[0]
     assert ask(new_node, "elect", "leader", code=3)["holder"] == "n1"
     unfit = ask(new_node, "doctor", code=8)
     assert {f["check"]: f["level"] for f in unfit["findings"]}["enrolment"] == "FAIL"

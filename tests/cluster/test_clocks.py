@@ -127,7 +127,7 @@ def test_failover_waits_for_its_delay_when_clocks_jump(nodes: DevCluster) -> Non
     assert ask(n1, "elect", "gone").code == OK
     not_missed_s = time.monotonic()
     n1.kill()
-    seen = f"gone: n1 holds it (term 1) and is failed in Serf; loses it in {TAKEOVER_S:g} s"
+    seen = f"gone: n1 holds it (term 1) and is failed in Serf; it will lose the role in {TAKEOVER_S:g} s"
     done = "gone: recalled from n1"
 
     def is_logged(text: str) -> bool:

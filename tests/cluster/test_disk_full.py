@@ -155,7 +155,7 @@ def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path
         assert ask(n2, "recall", "watched").code == OK
         wait_for(lambda: "polity: cannot report changes: " in log.read_text(), 30, "the watcher to report it")
         assert FULL in log.read_text()
-        assert "make room on the disk" in log.read_text()
+        assert "free some disk space" in log.read_text()
         assert lines(reported) == ["1 n2"], "a change that is not saved must not be delivered"
         small.make_room()
         wait_for(lambda: lines(reported) == ["1 n2", "2"], 30, "the change to be delivered")

@@ -48,7 +48,7 @@ def test_a_drain_moves_a_service_to_a_fit_standby_and_waits_for_the_rest(cluster
             )
             code, answer = told(n1, "drain", "--force")
             assert (code, answer["moved"], work.runs("solo")) == (0, ["solo"], False)
-            assert end(first)[:2] == (0, "n1 is drained; it has given up web\n")
+            assert end(first)[:2] == (0, "n1 is drained; it has released web\n")
 
         work.start(n1, "solo")
         wait_for(lambda: service(n3, "solo")["drained_standbys"] == ["n1"], PATIENCE_S, "n1 to be ready")

@@ -114,7 +114,7 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
     logs = "".join(node.voter_log.read_text() for node in (n2, n3, n4))
     taken_over = [line for line in logs.splitlines() if "fast: " in line and taken in line]
     assert len(taken_over) == 1, "one node took it over, and the others saw that"
-    unfit = "this node is not fit to take it: only_if ended with 1"
+    unfit = "this node is not eligible to take over: only_if exited with status 1"
     # At most once: the role may have been taken while this node was busy with another one.
     assert nodes[first].voter_log.read_text().count(f"picky: {unfit}") <= 1
     assert [node.voter_log.read_text().count(f"nobodys: {unfit}") for node in (n2, n3, n4)] == [1, 1, 1]
@@ -162,7 +162,7 @@ def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFact
     # On each node a process still waits for the delay of `slow`.
     again = n2.polity("succeed")
     assert again.returncode == OK
-    assert again.stderr == "polity: another process on this node manages the roles already\n"
+    assert again.stderr == "polity: another process on this node is already managing failover\n"
     n1.start()
 
     def is_settled() -> bool:

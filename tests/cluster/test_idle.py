@@ -52,7 +52,7 @@ def test_an_unfit_standby_says_why_and_strands_no_service(cluster, tmp_path):
             running(n2, "web", "--config", str(config), *line, "exec sleep 100"),
             running(n3, "web", *line, f"echo $$ >{tmp_path}/n3; exec sleep 100"),
         ):
-            why = "only_if ended with 1: disk full"
+            why = "only_if exited with status 1: disk full"
             wait_for(lambda: standbys() == [(["n3"], {"n2": why})], 30, "n2 to say why it is unfit")
             refused = n1.polity("transfer", "web", "--to", "n2")
             assert (refused.returncode, why in refused.stderr) == (2, True), refused

@@ -62,7 +62,7 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
     assert ask(nodes["n1"], "voters", "add", "n4").code == 0
     wait_for(lambda: known_voters(tagged) == {*VOTERS, "n4"}, 60, "n5 to learn of the change")
     findings = json.loads(named.polity("doctor", "--json").stdout)["findings"]
-    assert "is enrolled, but" in next(found["text"] for found in findings if found["check"] == "tag")
+    assert "is on the voter list, but" in next(found["text"] for found in findings if found["check"] == "tag")
 
     with tagged.serf() as serf:
         serf.tags({"polity": "voter"})

@@ -68,14 +68,14 @@ def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(no
 def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, env, inbox, tmp_path):
     (node,) = cluster(1, voters="hook", env=env).nodes
     (warning,) = answer_of(run_on(node, "notify", "test", "--json"))["warnings"]
-    assert "a hook sends none" in warning
+    assert "sends no notifications, because `polity agent` does not answer" in warning
     assert (inbox.messages, inbox.beats) == (["[polity] TEST n1 can send notifications"], 1)
     node.kill()
     inbox.is_down = True
     done = run_on(node, "notify", "test")
     assert (done.returncode, "answers 503" in done.stderr, "hidden" in done.stderr) == (8, True, False)
     (tmp_path / "polity.toml").write_text("")
-    assert "has no table [notify]" in run_on(node, "notify", "test").stderr
+    assert "has no [notify] table" in run_on(node, "notify", "test").stderr
 
 
 @pytest.mark.release

@@ -177,7 +177,7 @@ def test_nodes_without_reports_are_not_known_and_raise_no_alarm(cluster, tmp_pat
         work.stand_by(n2, "web")
         await_reports(n3, "n1", "n3")
         await_problems(n3)
-        assert "are not known: n2" in run_on(n3, "status").stdout
+        assert "not fully checked: n2" in run_on(n3, "status").stdout
         assert told(n1, "drain")[0] == 0
         assert told(n3, "status")[1]["work"]["services"][0]["is_up"] is None
     assert "malformed" not in n2.voter_log.read_text()

@@ -591,7 +591,7 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevClu
         n2.kill()
         n3.kill()
         (tmp_path / "over").touch()
-        read_until(master, b"still giving job back; Ctrl-C leaves that to the voter on n1")
+        read_until(master, b"still releasing job; press Ctrl-C to let polity on n1 release it later")
         run.send_signal(signal.SIGTERM)
         read_until(master, b"could not release job (term 1)")
         assert run.wait(10) == 5
@@ -746,8 +746,8 @@ def test_a_node_that_still_holds_the_role_can_run_the_next_slot(shared: DevClust
     [
         (("--slot", "0 3 * *"), "is not a cron schedule"),
         (("--slot-id", "a b"), "not a slot"),
-        (("--slot-id", "7", "--keep"), "exclude each other"),
-        (("--slot-id", "7", "--slot", "* * * * *"), "exclude each other"),
+        (("--slot-id", "7", "--keep"), "cannot be used together"),
+        (("--slot-id", "7", "--slot", "* * * * *"), "cannot be used together"),
     ],
 )
 def test_invalid_slots_are_refused(shared_cluster: ClusterFactory, words: tuple[str, ...], what: str) -> None:

@@ -91,7 +91,7 @@ def test_one_role_has_one_table(tmp_path):
     path.write_text(f"{tables}1")  # as people wrote it when these were two roles
     assert [policy.role for policy in settings.load(config=str(path), environ={}).roles] == ["café"]
     path.write_text(f"{tables}2")
-    with pytest.raises(BadConfiguration, match="two tables"):
+    with pytest.raises(BadConfiguration, match=r"two \[roles\..+\] tables"):
         settings.load(config=str(path), environ={})
 
 

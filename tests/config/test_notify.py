@@ -31,7 +31,7 @@ def test_a_user_who_cannot_read_the_file_of_the_url_can_load_the_settings(tmp_pa
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("", "does not say where"),
+        ("", "has no destination"),
         (f'webhook = "{URL}"', "unknown setting 'notify.webhook'"),
         (f'url = ["{URL}"]', "must be a string"),
         (f'url = "{URL} "', "line 2, notify.url is not a valid URL"),

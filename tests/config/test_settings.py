@@ -340,7 +340,7 @@ def test_the_log_level_is_checked(tmp_path: Path) -> None:
     path.write_text('log_level = "DEBUG"')
     assert settings.load(config=str(path), environ={}).log_level == "debug"
     path.write_text('\nlog_level = "loud"')
-    with pytest.raises(BadConfiguration, match="line 2, 'loud' is no log level") as caught:
+    with pytest.raises(BadConfiguration, match="line 2, 'loud' is not a valid log level") as caught:
         settings.load(config=str(path), environ={})
     assert caught.value.hint == "use one of debug, info, warning, error"
 

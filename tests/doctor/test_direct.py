@@ -61,7 +61,7 @@ def test_an_agent_whose_port_is_not_open_is_not_ok(check, tmp_path, caplog, tag)
         wait_for(lambda: "cannot listen" in caplog.text, TIMEOUT_S, "the agent to try")
         finding = check(serf)
     assert finding.level == WARN
-    assert "other agents reach n1 only by Serf" in finding.text
+    assert "other nodes reach n1 only through Serf" in finding.text
 
 
 def test_a_link_that_backs_off_is_not_ok(check, tmp_path):
@@ -113,7 +113,7 @@ def test_many_leases_are_ok_until_the_direct_connections_fail(check, tmp_path, l
     with agents(serf, tmp_path, "n1"):
         with agents(serf, tmp_path, "n2"):
             wait_for(lambda: check(serf)[:2] == ("direct", OK), TIMEOUT_S, "a link")
-        assert "10 running leases need about 40 queries a second" in check(serf).text
+        assert "renewing 10 leases takes about 40 queries per second" in check(serf).text
 
 
 def test_a_port_behind_nat_without_hairpin_is_open(check, tmp_path, monkeypatch):
@@ -141,7 +141,7 @@ def test_a_node_with_another_address_is_told_that_others_call_it_failed(cluster)
         TIMEOUT_S,
         "the doctor to ask the other agents",
     )
-    assert "silent: n3 (failed)" in found(ask(n1, "doctor"), "quorum")["text"]
+    assert "no answer from n3 (failed)" in found(ask(n1, "doctor"), "quorum")["text"]
 
 
 @pytest.mark.slow

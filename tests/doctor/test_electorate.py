@@ -31,7 +31,7 @@ def test_a_new_disk_on_a_node_that_sees_nobody_is_no_reason_to_found_again(simul
     cluster = simulated(3, 4)
     cluster.kill("n1", "n2", "n3")
     found = findings(cluster, "n4", forgotten=("n1", "n2", "n3"))
-    assert "must join that first" in found["electorate"].advice
+    assert "join it instead" in found["electorate"].advice
 
 
 def test_a_voter_that_serf_has_forgotten_is_named(simulated):
@@ -40,7 +40,7 @@ def test_a_voter_that_serf_has_forgotten_is_named(simulated):
     found = findings(cluster, "n1", forgotten=("n4",))
     assert found["forgotten voters"].level == WARN
     assert "polity voters remove n4" in found["forgotten voters"].advice
-    assert "silent: n4 (unknown to Serf)" in found["quorum"].text
+    assert "no answer from n4 (unknown to Serf)" in found["quorum"].text
 
 
 def test_a_single_voter_is_told_to_run_more(simulated):
@@ -54,7 +54,7 @@ def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(
     cluster = simulated(5, 6)
     cluster.kill(*dead)
     advice = findings(cluster, "n6", {"n5": voter_id(5)})["enrolment"].advice
-    assert "name it so again" in advice
+    assert "restore its old name" in advice
     assert ("polity voters replace n5 n6" in advice) == can_replace
 
 
@@ -62,7 +62,7 @@ def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name
     cluster = simulated(4)
     cluster.kill("n3")
     found = findings(cluster, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
-    assert found["former name"].advice == "if it is, `polity voters remove n3`"
+    assert found["former name"].advice == "if so, run `polity voters remove n3`"
 
 
 @pytest.mark.parametrize("status", ["left", "failed"])
@@ -71,7 +71,7 @@ def test_a_voter_that_has_left_is_named_even_if_more_may_fail(simulated, status)
     cluster.kill("n5")
     cluster.status["n5"] = status
     advised = [found.text for found in findings(cluster, "n1").values() if "voters sync" in found.advice]
-    assert advised == (["n5: left Serf, but still enrolled"] if status == "left" else [])
+    assert advised == (["n5: left Serf, but still on the voter list"] if status == "left" else [])
 
 
 def test_other_nodes_report_that_a_voter_has_another_disk(simulated):
@@ -89,4 +89,4 @@ def test_voters_that_are_alive_but_silent_are_not_called_missing(simulated):
     cluster.status |= {"n1": "alive", "n2": "alive", "n3": "failed"}
     found = findings(cluster, "n1")["electorate"]
     assert found.level == FAIL
-    assert found.advice.startswith("Serf shows n1, n2 alive and with the voters' tag. They may be busy")
+    assert found.advice.startswith("Serf shows these voters alive: n1, n2. They may be overloaded")

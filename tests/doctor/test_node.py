@@ -71,7 +71,7 @@ def test_without_handler_and_agent_the_program_is_missing(settings):
     found = check(settings, Serf(["user:deploy"]))
     assert (found.level, found.text) == (FAIL, "no program on n1 answers polity's queries")
     assert "polity serf-config" in found.advice
-    assert "remove the tag" in found.advice
+    assert "remove its voter tag" in found.advice
 
 
 def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
@@ -81,7 +81,7 @@ def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
     found = check(settings, Serf(["query:polity"], ledger, delay_s=60.0))
     assert (found.level, found.text) == (FAIL, "the event handler of n1 has not answered within 8 s")
     assert "serf-config" not in found.advice
-    assert "one by one" in found.advice
+    assert "one at a time" in found.advice
     ledger.close()
 
 

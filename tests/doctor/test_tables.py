@@ -91,7 +91,7 @@ def test_a_table_that_applies_to_no_role_in_use_is_a_finding() -> None:
 def test_names_that_are_hard_to_type_are_findings() -> None:
     settings = Settings("", None, "", "polity", None)
     double, invisible = check_roles(settings, ["cafe\u0301", "café", "web", "web\u200b"])
-    assert "2 forms of the name café" in double.text
+    assert "2 Unicode forms of the name café" in double.text
     assert (invisible.level, invisible.advice[-17:]) == (WARN, r" $'web\U0000200b'")
 
 

@@ -58,7 +58,7 @@ def test_errors_are_in_the_hook_s_log(config: Path) -> None:
     config.write_text("[roles.primary]\ntakeover_delay = -1\n")
     assert run_module("polity_cli.failover.hook_process", config) == 1
     [line] = (config.parent / "log").read_text().splitlines()
-    assert "ERROR polity-hook: cannot manage the roles: " in line
+    assert "ERROR polity-hook: cannot manage failover: " in line
     assert "takeover_delay" in line
 
 
@@ -70,4 +70,4 @@ def test_an_import_that_fails_during_an_upgrade_is_in_the_hook_s_log(config):
     )
     command = [sys.executable, "-c", program, config.parent, "polity", "user"]
     assert subprocess.run(command, timeout=60, check=False).returncode == 1
-    assert "cannot manage the roles: ModuleNotFoundError" in (config.parent / "log").read_text()
+    assert "cannot manage failover: ModuleNotFoundError" in (config.parent / "log").read_text()

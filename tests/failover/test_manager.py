@@ -22,7 +22,7 @@ def test_a_role_is_taken_from_a_failed_holder_by_name_and_term_after_the_delay(w
     assert managed.actions == ["take from n1 1"]
     assert 30.0 <= managed.acted_s < 31.5
     assert managed.log == [
-        "job: n1 holds it (term 1) and is failed in Serf; loses it in 10 s unless it comes back",
+        "job: n1 holds it (term 1) and is failed in Serf; it will lose the role in 10 s unless it comes back",
         "job: n2 holds it (term 3), taken over from n1, which is gone",
     ]
     newest = cluster.session("n3").tenures("job")[0]
@@ -46,7 +46,7 @@ def test_a_holder_that_returns_in_time_keeps_the_role(with_job):
     cluster.at(29.0, cluster.revive, "n1")
     managed = manage(cluster, takeover_delay=10.0)
     assert managed.actions == []
-    assert managed.log[-1] == "job: n1 holds it (term 1) and is back; nothing is done"
+    assert managed.log[-1] == "job: n1 holds it (term 1) and is back; failover is cancelled"
     cluster = with_job(20.0)
     cluster.at(29.0, cluster.revive, "n1")
     cluster.at(31.0, cluster.status.update, n1="left")
@@ -98,7 +98,7 @@ def test_after_the_serf_agent_was_down_no_holder_is_replaced_at_first(with_job):
     cluster.at(30.0, cluster.serf_errors.clear)
     managed = manage(cluster, takeover_delay=0)
     assert managed.acted_s >= 30.0 + SETTLE_S
-    assert [line for line in managed.log if "cannot manage the roles" in line]
+    assert [line for line in managed.log if "cannot manage failover" in line]
 
 
 def test_no_holder_is_replaced_until_a_quorum_has_been_back_for_a_while(with_job):
@@ -205,13 +205,13 @@ def test_a_node_that_is_not_fit_does_nothing_and_logs_it_once(with_job, tmp_path
     policy = {"takeover_delay": 0, "only_if_timeout": 60.0}
     managed = manage(with_job(20.0), only_if=("false",), **policy)
     assert managed.actions == []
-    assert managed.log[1:] == ["job: this node is not fit to take it: only_if ended with 1"]
+    assert managed.log[1:] == ["job: this node is not eligible to take over: only_if exited with status 1"]
     cluster, fit = with_job(20.0), tmp_path / "fit"
     cluster.at(40.0, fit.touch)
     managed = manage(cluster, only_if=("test", "-e", str(fit)), **policy)
     assert managed.actions == ["take from n1 1"]
     assert managed.acted_s >= 40.0
-    assert "job: this node is fit to take it again" in managed.log
+    assert "job: this node is eligible to take over again" in managed.log
 
 
 def test_a_command_that_cannot_be_killed_is_not_started_again(with_job, tmp_path, monkeypatch):
@@ -220,7 +220,7 @@ def test_a_command_that_cannot_be_killed_is_not_started_again(with_job, tmp_path
     started = tmp_path / "started"
     command = ("/bin/sh", "-c", f"echo >>{started}; exec sleep 5")
     managed = manage(with_job(20.0), takeover_delay=0, only_if=command, only_if_timeout=0.2)
-    assert managed.log[1:] == ["job: this node is not fit to take it: only_if did not end within 0.2 s"]
+    assert managed.log[1:] == ["job: this node is not eligible to take over: only_if timed out after 0.2 s"]
     assert started.read_text() == "\n"
 
 

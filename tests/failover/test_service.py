@@ -48,7 +48,7 @@ def test_a_hook_s_process_retries_while_the_serf_agent_is_slow(with_job):
     cluster.serf_errors += [SerfTimeout("the Serf agent does not answer")] * 3
     managed = manage(cluster, "run_after_event", is_settled=True, takeover_delay=2)
     assert managed.actions == ["take from n1 1"]
-    assert managed.log[0] == "cannot manage the roles (1 failures in a row): the Serf agent does not answer"
+    assert managed.log[0] == "cannot manage failover (1 failures in a row): the Serf agent does not answer"
 
 
 @pytest.mark.parametrize("error", [SerfAuthError("a token is required"), BadConfiguration("no directory")])
@@ -59,7 +59,7 @@ def test_a_hook_s_process_ends_if_an_error_will_last(with_job, error):
     managed = manage(cluster, "run_after_event")
     assert (managed.ended_s, managed.log) == (
         0.0,
-        [f"cannot manage the roles (1 failures in a row): {error}"],
+        [f"cannot manage failover (1 failures in a row): {error}"],
     )
 
 

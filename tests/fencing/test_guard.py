@@ -119,7 +119,7 @@ def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     assert done.returncode == 5
     message, hint = done.stderr.splitlines()[-2:]
     who = f"a command of term 7 (process {place.process()})"
-    assert message == f"polity: {who} still runs under the guard of {place.state} after 1 s"
+    assert message == f"polity: {who} is still running under the guard of {place.state} after 1 s"
     assert "Term 9 is recorded" in hint
     assert first.poll() is None
     # The refusal comes at once, not after a wait.
@@ -173,7 +173,7 @@ def test_the_term_of_an_earlier_command_misleads_nobody(
     def record(path: str, term: int, role: str | None) -> Any:
         if len(recorded) == 1:  # the command of term 1 has the lock, and is about to be checked again
             recorded.append(0)
-            with pytest.raises(GuardBusy, match=r"^a command of term 1 still runs"):
+            with pytest.raises(GuardBusy, match=r"^a command of term 1 is still running"):
                 guard.check(path, 3, None, wait_s=0, on_wait=ignore)
         recorded.append(term)
         return real(path, term, role)

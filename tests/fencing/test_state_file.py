@@ -286,7 +286,7 @@ def test_a_missing_folder_is_reported(place: Place) -> None:
     place.state = place.folder / "none" / "backup.term"
     done = place.run(7, "true")
     assert done.returncode == 8
-    assert f"the folder {place.folder}/none of the state file does not exist" in done.stderr
+    assert f"the directory {place.folder}/none for the state file does not exist" in done.stderr
     assert place.run(None, options=("--show",)).returncode == 8
 
 
@@ -321,7 +321,7 @@ def test_a_lock_file_that_stays_locked_is_reported(place: Place, monkeypatch: py
     monkeypatch.setattr(guard, "_LOCK_TIMEOUT_S", 0.1)
     held = locks.acquire(f"{place.state}.lock")
     assert held is not None
-    with pytest.raises(GuardBusy, match="stays locked") as caught:
+    with pytest.raises(GuardBusy, match="holds the lock") as caught:
         guard.check(str(place.state), 7, None, wait_s=0, on_wait=ignore)
     assert "fuser" in caught.value.hint
     os.close(held)

@@ -58,7 +58,7 @@ def test_the_hook_votes_as_the_user_of_serf(host):
 def test_a_generated_cron_line_reaches_the_users_serf(host):
     host.do("rmdir /run/systemd/system")  # polity then finds no systemd
     add = "polity job add backup --at '* * * * *' -- echo ran"
-    assert "does not get SERF_RPC_AUTH" in host.run(as_ops(f"{SERF_ENV} {add}")).stderr
+    assert "does not inherit SERF_RPC_AUTH" in host.run(as_ops(f"{SERF_ENV} {add}")).stderr
     host.install(f"{HOME}/.config/polity/token", TOKEN)
     host.install(f"{HOME}/.config/polity/polity.toml", f'rpc_addr = "{RPC_ADDR}"\nrpc_auth_file = "token"')
     host.do(

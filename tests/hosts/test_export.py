@@ -34,7 +34,7 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     notes = db1.do("polity export 2>&1 >/run/shared/export")
     assert f"{UNITS}/shop.service.d/own.conf: a drop-in, for shop" in notes
     assert "polity.conf" not in notes
-    assert "by hand" not in notes
+    assert "manual changes" not in notes
     assert "stopped" not in notes
     for host in (db2, db1):
         host.do("cat /run/shared/export | sh")
@@ -77,7 +77,7 @@ def test_jobs_and_ties_of_a_release_run_as_before_and_do_not_differ(site_of):
 
     check_all_agree()
     before = upgraded.do(f"cat {UNITS}/polity-job*@*.service {UNITS}/polity-job@*.timer")
-    assert "by hand" not in upgraded.do("polity export 2>&1 >/run/shared/export")
+    assert "manual changes" not in upgraded.do("polity export 2>&1 >/run/shared/export")
     upgraded.do("sh </run/shared/export")
     assert upgraded.do(f"cat {UNITS}/polity-job*@*.service {UNITS}/polity-job@*.timer") == before
     assert upgraded.property("shop", "MainPID") == pid != "0"

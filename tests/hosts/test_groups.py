@@ -164,10 +164,12 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     wait_for(lambda: answer(db3, "who busy")["holder"] != "db1", 30, "db1 to release the role")
     db1.do(signal_polity("KILL", "busy"))
     wait_for(lambda: db1.log().count("blocked: ExecStop= of busy") == 2, 30, "the next supervisor to go on")
-    assert "a shared disk is destroyed" in db3.run("polity service unblock busy").stderr
-    wait_for(lambda: "starting (waits for the work on db1" in db3.do("polity service list"), 30, "the block")
+    assert "destroy the data on a shared disk" in db3.run("polity service unblock busy").stderr
+    wait_for(
+        lambda: "starting (waiting for it to stop on db1" in db3.do("polity service list"), 30, "the block"
+    )
     for command in ("who", "log"):
-        assert "only when its work on db1 has stopped" in db3.run(f"polity {command} busy").stderr
+        assert "only when it has stopped on db1" in db3.run(f"polity {command} busy").stderr
     assert "stopped by `systemctl stop`" in db3.do("polity log busy")
     assert db2.property("busy", "ActiveEnterTimestampMonotonic") == "0"
     assert answer(db3, "service unblock busy --yes")["node"] == "db1"

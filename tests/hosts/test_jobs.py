@@ -167,7 +167,9 @@ def test_a_timer_waits_for_its_service_a_retry_follows_it_and_a_drain_waits(site
     script = "echo $POLITY_NODE >>/run/shared/copies; until test -e /run/shared/go; do sleep 0.2; done"
     at = f"--at '{(time.gmtime().tm_min + 1) % 60} * * * *' --retries 1 --retry-delay 1"
     on_all(site, f"polity job add follow {at} --with db --shell '{script}'")
-    wait_for(lambda: all("follow does not start here" in it.log() for it in site.hosts), 120, "the timers")
+    wait_for(
+        lambda: all("follow cannot start on this node" in it.log() for it in site.hosts), 120, "the timers"
+    )
     assert record.read_text() == ""
 
     db3.do("polity resume db")

@@ -53,7 +53,7 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     serf = db1.property("serf", "MainPID")
 
     assert "key is missing" in refusal(db2, "polity join 10.0.0.1", 2)
-    assert "has another key" in refusal(db2, "serf keygen | polity join 10.0.0.1", 2)
+    assert "uses a different encryption key" in refusal(db2, "serf keygen | polity join 10.0.0.1", 2)
     assert "name db1 is taken by the node at 10.0.0.1" in refusal(db2, f"{JOIN} --name db1", 2)
     assert "does not have the address 10.0.0.7" in refusal(db2, f"{JOIN} --address 10.0.0.7", 2)
     assert "is this machine" in refusal(db2, "polity join 10.0.0.2", 2)
@@ -77,8 +77,10 @@ def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new
     assert (again["outcome"], again["files"], again["commands"]) == ("ready", [], [])
     assert db1.property("serf", "MainPID") == serf
     assert answer(db1, "polity init --key-file /run/shared/key")["files"] == []
-    assert "may have one already" in refusal(db1, "polity init --expect 1 --key-file /run/shared/key", 2)
-    assert "has another key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
+    assert "may belong to an existing cluster" in refusal(
+        db1, "polity init --expect 1 --key-file /run/shared/key", 2
+    )
+    assert "has a different key" in refusal(db1, "serf keygen | polity init --key-file -", 2)
 
 
 @pytest.mark.alone
@@ -101,7 +103,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     serf = db2.property("serf", "MainPID")
 
     assert "its node is called one" in refusal(db1, "polity init --name other", 2)
-    assert "has no polity" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
+    assert "polity is not set up" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
     assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
     assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
     (site.shared / "key").write_text(KEY)
@@ -147,12 +149,12 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
     install_unit(site)
     db1, db2, db3 = site.hosts
     db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nExecStart=\nExecStart=serf agent\n")
-    assert "options of its own" in refusal(db3, "systemctl daemon-reload; polity init", 8)
+    assert "custom options" in refusal(db3, "systemctl daemon-reload; polity init", 8)
     db3.install("/etc/systemd/system/serf.service.d/a.conf", "[Service]\nUser=nobody\nExecStartPre=\n")
     assert "is masked" in refusal(db3, "systemctl daemon-reload; systemctl mask serf; polity init", 8)
     db3.do("systemctl unmask serf")
     db1.do("polity init --expect 1 --hook; cp /var/lib/serf/keyring /run/shared/key; polity elect a")
-    assert "still enrolled" in answer(db1, "polity init --no-vote")["hint"]
+    assert "still on the voter list" in answer(db1, "polity init --no-vote")["hint"]
     db1.do("polity init --vote --agent")
     db2.do(JOIN)
     db3.do(JOIN)
@@ -160,7 +162,7 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
     # The first node is cut off, and has lost its ledger.
     db1.do("ip route add unreachable 10.0.0.2/31; systemctl kill -s KILL serf; systemctl stop polity serf")
     db1.do("rm -r /var/lib/polity /var/lib/serf/snapshot")  # Serf forgets failed nodes by itself too
-    assert "may have a polity" in refusal(db1, "polity init --expect 1", 8)
+    assert "may belong to a cluster" in refusal(db1, "polity init --expect 1", 8)
     assert answer(db1, "polity init")["outcome"] == "waiting"
     assert "needs at least 3 voters" in refusal(db1, "polity elect a", 8)
 
@@ -170,9 +172,9 @@ def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
     )
     db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
     wait_for(lambda: "db1" not in db2.do("serf members -status alive"), 30, "db2 to miss the old db1")
-    assert "is in another cluster" in refusal(db2, JOIN, 2)
+    assert "is already in another cluster" in refusal(db2, JOIN, 2)
     db2.do("systemctl stop polity serf")
-    assert "belongs to a polity" in refusal(db2, JOIN, 8)
+    assert "belongs to a different cluster" in refusal(db2, JOIN, 8)
 
 
 @pytest.mark.release

@@ -88,7 +88,7 @@ def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_servi
 
     db3.do(f"rm {UNITS}/web.service.d/broken.conf; systemctl daemon-reload; polity clear --node db3 web")
     wait_until_standing_by(db3, "web")
-    assert " home to db3\n" in db2.do("polity rebalance")
+    assert " to its preferred node db3\n" in db2.do("polity rebalance")
     assert holders(site, ["web"]) == {"web": "db3"}
 
 

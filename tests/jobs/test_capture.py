@@ -39,7 +39,7 @@ def test_a_gigabyte_passes_while_journal_and_disk_hang() -> None:
     while not logged.endswith(b"end\n"):
         logged += os.read(reader, 1 << 20)
     assert len(logged) < 40 << 20
-    assert b"are left out" in logged
+    assert b"arrived too fast" in logged
 
 
 def test_a_full_disk_fails_nothing() -> None:

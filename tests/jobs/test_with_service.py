@@ -40,7 +40,7 @@ def test_a_job_stands_only_where_its_service_is_up(
 
 
 def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(NotFit, match="has no folder"):
+    with pytest.raises(NotFit, match="does not exist on this node"):
         command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_fit(SESSION, RUN)
 
 

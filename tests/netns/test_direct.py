@@ -61,7 +61,7 @@ def test_doctor_names_the_port_that_a_firewall_closes(field):
     it = field(5)
     it.cluster.block_port(DEFAULT_PORT, ALL, ("n5",))
     blocked = wait_for(lambda: (found := finding(it, "n1"))["level"] == "warn" and found, 60, "a warning")
-    assert "n5 only by Serf" in blocked["text"]
+    assert "n5 only through Serf" in blocked["text"]
     assert str(DEFAULT_PORT) in blocked["advice"]
 
 

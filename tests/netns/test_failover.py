@@ -53,7 +53,7 @@ def test_only_roles_of_the_minority_are_taken_over(networks: None, tmp_path: Pat
         for node in (n1, n2):
             wait_for(lambda node=node: gone in node.voter_log.read_text(), 60, f"{node.name} to miss n3")
         cluster.heal()
-        back = f"ours: n3 holds it (term {before['ours']}) and is back; nothing is done"
+        back = f"ours: n3 holds it (term {before['ours']}) and is back; failover is cancelled"
         for node in (n1, n2):
             wait_for(lambda node=node: back in node.voter_log.read_text(), 30, f"{node.name} to see n3")
         now = {role: ask(n1, "who", role).data for role in before}

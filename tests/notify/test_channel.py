@@ -102,4 +102,4 @@ def test_a_failure_names_its_cause_and_no_part_of_the_url(tmp_path):
     (tmp_path / "url").write_text(f"url = {server.url}")
     check("only a URL", url_file=str(tmp_path / "url"))
     check("exit code 3", exec="exit 3 # hidden")
-    check("was ended", exec="sleep 600", timeout_s=0.1)
+    check("was killed", exec="sleep 600", timeout_s=0.1)

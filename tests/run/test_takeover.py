@@ -294,7 +294,7 @@ def test_an_idle_waiter_asks_little(cluster):
 
 def test_a_node_that_is_not_fit_neither_runs_nor_queues(cluster, tmp_path):
     table = {"only_if": ("test", "-e", str(tmp_path / "fit"))}
-    with pytest.raises(NotFit, match="n1 is not eligible to hold job: only_if ended with 1"):
+    with pytest.raises(NotFit, match="n1 is not eligible to hold job: only_if exited with status 1"):
         acquire(cluster, NIGHTLY, **table)
     cluster.at(12.0, (tmp_path / "fit").touch)
     assert 12.0 < acquire(cluster, WAITER, **table).confirmed_s < 17.5
@@ -355,7 +355,7 @@ def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path
     cluster.at(15.0, look)
     cluster.at(25.0, look)
     unfit_for(cluster, 20.0, tmp_path)
-    assert seen == [([], {"n1": "only_if ended with 1: disk full"})] * 2 + [(["n1"], {})] * 2
+    assert seen == [([], {"n1": "only_if exited with status 1: disk full"})] * 2 + [(["n1"], {})] * 2
 
 
 def test_an_unfit_standby_writes_rarely_and_withdraws_its_note_at_its_end(cluster):

@@ -102,10 +102,10 @@ def test_the_original_keeps_its_name_and_ledger(join, hardware, tmp_path, change
 @pytest.mark.parametrize(
     ("change", "options", "words"),
     [
-        ({}, {"at": "127.0.0.3", "name": "db4"}, "is db3 itself"),
-        ({}, {}, "needs another name than db3"),
-        (NEW_CARD, {}, "needs another name than db3"),
-        (COPY, {"name": "db3"}, "needs another name than db3"),
+        ({}, {"at": "127.0.0.3", "name": "db4"}, "appears to be db3 itself"),
+        ({}, {}, "needs a name other than db3"),
+        (NEW_CARD, {}, "needs a name other than db3"),
+        (COPY, {"name": "db3"}, "needs a name other than db3"),
         (COPY, {"at": "127.0.0.3"}, "still has the address of db3"),
     ],
 )
@@ -134,7 +134,7 @@ def test_a_copy_without_any_sign_becomes_a_new_node_by_its_name(join, tmp_path):
 def test_the_operators_name_for_serf_is_not_overwritten(join, hardware, tmp_path):
     (tmp_path / "polity-node.json").rename(tmp_path / "mine.json")
     hardware(**COPY)
-    with pytest.raises(BadInput, match="own configuration calls this node db3"):
+    with pytest.raises(BadInput, match="your Serf configuration names this node db3"):
         join(new_node=True)
 
 
@@ -144,4 +144,4 @@ def test_a_table_with_the_former_address_is_pointed_out(join, hardware, tmp_path
     hardware(**change)
     join(new_node=bool(change))
     (remark,) = join.remarks
-    assert "still has 127.0.0.3: write 127.0.0.4 there" in remark
+    assert "still has 127.0.0.3: change it to 127.0.0.4" in remark

@@ -241,17 +241,17 @@ def test_what_is_not_carried_is_named_and_not_quoted(node, tmp_path, monkeypatch
         *(f"{node.folder}/{name}: " for name in files),
         "/etc/systemd/system/web.service: the unit",
         "/run/systemd/system/service.d/all.conf: a drop-in, for web",
-        f"{config}: variables",
+        f"{config}: an environment file",
         f"{config}: [notify], [roles.web]",
-        "polity-job@dump.timer: changes by hand",
-        "what web names by --config, --interface",
+        "polity-job@dump.timer: manual changes",
+        "web uses --config, --interface",
         "the timer of dump is stopped",
         "the supervisor of web is stopped",
     ]
     for output in (stdout.decode(), stderr):
         assert [text for text in expected if text not in output] == []
         assert [text for text in ("secret", "vendor", "zz-polity", "nowhere") if text in output] == []
-        assert output.count("changes by hand") == 1
+        assert output.count("manual changes") == 1
     answer = json.loads(node.polity("export", "--json")[1])
     assert (code, answer["roles"], answer["script"]) == (0, ["web", "dump"], stdout.decode())
     assert not mismatches(answer)
@@ -261,4 +261,4 @@ def test_a_node_without_work_says_so(node, recorder):
     code, stdout, stderr = node.polity("export")
     done, calls = run(stdout, recorder)
     assert (code, done.returncode, calls) == (0, 0, [])
-    assert "no service and no job" in stderr
+    assert "no services or jobs" in stderr

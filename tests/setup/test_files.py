@@ -140,7 +140,7 @@ def test_a_key_is_read_as_people_paste_it(text):
 
 @pytest.mark.parametrize("text", [KEY[:-5], f"{KEY} {KEY}", "[]", "[1]", f'["{KEY}"', "é" * 44])
 def test_what_is_no_key_is_refused_and_not_quoted(text):
-    with pytest.raises(BadInput, match="not a key") as raised:
+    with pytest.raises(BadInput, match="not a valid Serf encryption key") as raised:
         parse_keys(text.encode())
     assert KEY[:10] not in f"{raised.value} {raised.value.hint}"
 

@@ -96,7 +96,7 @@ def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addres
 
 def test_two_cards_without_a_default_route_need_the_option(machine):
     machine([NAT, CARD, FLOATING])
-    with pytest.raises(BadInput, match=r"addresses: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
+    with pytest.raises(BadInput, match=r"addresses are: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
         own_address.by_routes(None)
 
 
@@ -141,8 +141,8 @@ def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(ma
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("10.1.0.0/16", "no address for other machines in 10.1.0.0/16"),
-        ("lo", "no address for other machines on lo"),
+        ("10.1.0.0/16", "no usable address in 10.1.0.0/16"),
+        ("lo", "no usable address on lo"),
         ("10.0.0.0/33", "not a subnet"),
         ("card0:70000", "not a port"),
         ("10.0.0.0/24:", "not a port"),

@@ -58,7 +58,7 @@ def found_again(cluster):
     for number, node in enumerate(cluster.voters(), 11):
         cluster.add(node, MemoryLedger(voter_id(number)))
     new = cluster.found_another(*cluster.voters()).polity.hex()
-    return f"the polity is {new} now, not {POLITY}: its roles are all reported again"
+    return f"the cluster ID is now {new} instead of {POLITY}, so all roles are reported again"
 
 
 # Queries.

@@ -115,7 +115,7 @@ def test_any_other_answer_does_not(tmp_path: Path, code: int) -> None:
     with receiver(lambda request: code) as server, pytest.raises(DeliveryFailed, match=str(code)) as caught:
         sink_of(server, tmp_path).deliver(change())
     assert len(server.requests) == 1, "a redirection was followed"
-    assert ("refuses" in str(caught.value)) == (code in (400, 401, 404, 410))
+    assert ("rejected" in str(caught.value)) == (code in (400, 401, 404, 410))
     assert "hidden" not in str(caught.value), "the URL may contain a secret"
 
 

@@ -80,7 +80,7 @@ class Interruption(Stop):
         if self._is_repeatable:
             return "interrupted; run the same command again to finish it"
         if self._has_asked:
-            return "interrupted while the Serf agent hangs; the operation may take effect"
+            return "interrupted while waiting for the Serf agent; the operation may still take effect"
         return "interrupted; no request was sent"
 
     def _on_signal(self, number: int, _: object) -> None:

@@ -79,7 +79,7 @@ class Invocation:
             if self.command not in _NEED_LEDGER and self._client.avoid_hung_disk(self._disk_limit_s):
                 self._progress.clear()
                 terminal.say(
-                    f"polity: {hung_disk(self.settings.state_dir)}; going on without this node's ledger"
+                    f"polity: {hung_disk(self.settings.state_dir)}; continuing without this node's ledger"
                 )
         return self._client
 

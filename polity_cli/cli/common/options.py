@@ -125,7 +125,11 @@ class Seconds(click.types.FloatParamType):
         try:
             return super().convert(seconds(value), param, ctx)
         except ValueError:
-            self.fail(f"{value!r} is not a duration: give a number of seconds, or 30s, 5m, 2h", param, ctx)
+            self.fail(
+                f"{value!r} is not a duration: use a number of seconds, or a value such as 30s, 5m or 2h",
+                param,
+                ctx,
+            )
 
 
 class SecondsRange(Seconds, click.FloatRange):
@@ -143,7 +147,7 @@ class Percent(click.FloatRange):
 def above_zero(_: click.Context, __: click.Parameter, value: float | None) -> float | None:
     """Return `value`. Raises BadParameter for 0 or less, for NaN, and for a million seconds or more."""
     if value is not None and not 0 < value < 1e6:
-        raise click.BadParameter("give a number of seconds above 0, such as 15")
+        raise click.BadParameter("must be a number of seconds above 0, such as 15")
     return value
 
 

@@ -114,19 +114,19 @@ class ProgressLine:
 
     def _why_ignored(self, event: Replied) -> str:
         if event.reply.attempt not in self._queries:
-            return " (ignored: no query of this command)"
+            return " (ignored: not a reply to this command)"
         if event.rolled_back:
             return " (ignored: its ledger was rolled back)"
         if event.counts:
             return ""
         if event.reply.attempt != self._attempt:
             return " (ignored: late, for an earlier attempt)"
-        return f" (ignored: voter {event.reply.voter.hex()} is not enrolled on that node)"
+        return f" (ignored: voter {event.reply.voter.hex()} is not on the voter list for that node)"
 
     def _line(self) -> str:
         waiting = self._waiting
         if waiting is not None and waiting.what in _YIELDING:
-            return "waiting: another node runs an operation too; trying again in a moment"
+            return "waiting: another node is making a change at the same time; trying again in a moment"
         status = self._voter_status()
         if waiting is None:
             have = f"{len(self._answered)} answers"

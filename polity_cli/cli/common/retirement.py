@@ -22,4 +22,7 @@ def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tup
     if found.nodes:
         return False, f"{role} is still set up on {', '.join(found.nodes)}."
     forget = f"polity forget {shell_word(role)}"
-    return False, f"The role {role} is not retired: {found.obstacle}. Once no node has it, run `{forget}`."
+    return False, (
+        f"The role {role} is not retired: {found.obstacle}. After you have removed it from all nodes, run "
+        f"`{forget}`."
+    )

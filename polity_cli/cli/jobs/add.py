@@ -57,7 +57,7 @@ def _add(
         lines += about_other_nodes(job, others, now)
 
     if dry_run:
-        heading = f"would enable and start {units.timer}, for:"
+        heading = f"would enable and start {units.timer} with this definition:"
         _warn_if_redirected(invocation, job, heading)
         return preview(data, changes, [heading, *lines])
     outcome = "added" if old is None else "changed"
@@ -107,7 +107,7 @@ def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answe
         job = job._replace(options={**job.options, "config": os.path.abspath(settings.config)})
     line = crontab_line(job, own_program())
     error = Unfit(
-        f"{job.role} was not added, because systemd does not run this machine's services",
+        f"{job.role} was not added, because systemd is not running on this machine",
         hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
     )
     if os.geteuid() != 0:
@@ -133,6 +133,7 @@ def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str
     redirection.repeat_for_user(heading)
     redirection.repeat_for_user(_stored(job))
     _warn(
-        "your shell has applied a |, > or < to `polity job add` itself, and the job has only the line shown. "
-        "If that part belongs to the job, add it again with the whole command in single quotes after --shell"
+        "your shell applied a |, > or < to `polity job add` itself, so the job contains only the command "
+        "shown above. To make it part of the job, add the job again with the whole command in single quotes "
+        "after --shell"
     )

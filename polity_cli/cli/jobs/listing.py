@@ -15,7 +15,9 @@ def carry_out(invocation: Invocation) -> Answer:
     jobs = [_data(job, listing.services.get(job.role)) for job in listing.jobs]
     note = ""
     if listing.silent:
-        note = f"no agent answers on {', '.join(listing.silent)}, so the jobs there are not listed"
+        note = (
+            f"`polity agent` does not answer on {', '.join(listing.silent)}, so the jobs there are not listed"
+        )
     return Answer({"jobs": jobs, "silent": listing.silent}, _text(listing), note=note)
 
 
@@ -35,7 +37,7 @@ def _data(job: ListedJob, service: str | None) -> dict[str, object]:
 
 def _text(listing: JobListing) -> str:
     if not listing.jobs:
-        return "no node reports a job; `polity job add` sets one up"
+        return "no jobs found; add one with `polity job add`"
     lines = terminal.columns([_HEADINGS, *map(_row, listing.jobs)])
     for job in listing.jobs:
         lines += [f"{job.role} on {node}: {problem}" for node, problem in job.problems.items()]
@@ -51,4 +53,4 @@ def _row(job: ListedJob) -> tuple[str, ...]:
 def _command(job: ListedJob) -> str:
     if job.argv is not None:
         return shell_line(job.argv)
-    return "(not on this node)" if job.is_added else "(by `polity run`)"
+    return "(not on this node)" if job.is_added else "(started by `polity run`)"

@@ -16,7 +16,10 @@ def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
     session = invocation.connect()
     runs = invocation.with_retries(lambda: latest_attempts(session, role, count, invocation.deadline))
     if not runs:
-        raise RoleUnfilled(f"no job {role} has run yet", hint="`polity job list` shows the next times")
+        raise RoleUnfilled(
+            f"no job named {role} has run yet",
+            hint="run `polity job list` to see the jobs and their next run times",
+        )
     logs = list(logs_of(session, invocation.settings, role, runs))
     error = None
     if logs[-1].why_missing:
@@ -39,7 +42,9 @@ def _block(role: str, log: AttemptLog) -> str:
     lines = [_heading(log.run)]
     if output.size > len(output.tail):
         journal = JobUnits.of(role).journal_command
-        lines.append(f"(the end of {output.size:,} bytes; `{journal}` on {log.run.node} has more)")
+        lines.append(
+            f"(showing the end of {output.size:,} bytes; for the rest, run `{journal}` on {log.run.node})"
+        )
     if output.tail:
         lines += re.split(r"\r*\n|\r", output.text.rstrip("\r\n").expandtabs())
     else:

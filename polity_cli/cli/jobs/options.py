@@ -159,13 +159,15 @@ def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
     script = given["shell"]
     if script is not None and argv:
         raise BadInput(
-            f"--shell and the command {shell_line(argv)} exclude each other",
+            f"--shell and the command {shell_line(argv)} cannot be used together",
             hint="put the whole command in single quotes after --shell",
         )
     if script is not None and script.strip():
         argv = shell_command(script, given["env"])
     if not argv:
-        raise BadInput("the job has no command", hint="give it after --, or in single quotes after --shell")
+        raise BadInput(
+            "the job has no command", hint="put the command after --, or in single quotes after --shell"
+        )
     program, *arguments = argv
     is_assignment = re.match(r"\w+=", program)  # as in a crontab; the check of the program explains that
     if "/" in program and not is_assignment:
@@ -177,7 +179,7 @@ def _folder_of(chdir: str | None) -> str:
     if chdir is None:
         return ""
     if not chdir or chdir.startswith("~"):
-        raise BadInput(f"--chdir {chdir!r} is not a folder", hint="give its whole path, such as /srv/app")
+        raise BadInput(f"--chdir {chdir!r} is not a directory", hint="use the full path, such as /srv/app")
     return os.path.abspath(chdir)
 
 
@@ -187,8 +189,8 @@ def _service_of(with_service: str | None, role: str) -> str:
     service = composed(check_unreserved(check_role(with_service)))
     if service == role:
         raise BadInput(
-            f"the job {role} cannot run with itself",
-            hint="give --with the role of a service, and the job a name of its own",
+            f"the job {role} cannot use its own name for --with",
+            hint="pass the name of a service to --with, and choose a different name for the job",
         )
     return service
 

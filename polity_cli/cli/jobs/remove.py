@@ -16,7 +16,9 @@ def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
     if not changes.paths and units.removed_definition() is None:
         return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
     if dry_run:
-        return preview(data, changes, [f"would stop a run on this node, and delete {units.output_folder}"])
+        return preview(
+            data, changes, [f"would stop any run in progress on this node, and delete {units.output_folder}"]
+        )
 
     sentences = [f"{role} is removed from this node."]
     with install.changing(units):
@@ -34,5 +36,5 @@ def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
             sentences.append(sentence)
         install.end_removal(units)
     if units.has_drop_ins():
-        sentences.append(f"Your drop-ins stay in {path_of(units.service)}.d.")
+        sentences.append(f"Your drop-ins remain in {path_of(units.service)}.d.")
     return Answer({"outcome": "removed", **data}, " ".join(sentences))

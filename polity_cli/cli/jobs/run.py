@@ -25,8 +25,8 @@ def carry_out(invocation: Invocation, role: str) -> int:
     if JobUnits.of(role).definition() is None:
         raise BadInput(
             f"the job {role} was not added on this node",
-            hint="`polity job list` shows the jobs and their nodes. For a line in a crontab, type that "
-            "line with --rerun",
+            hint="run `polity job list` to see which nodes have it. To repeat a job from a crontab, run its "
+            "command with --rerun",
         )
     install.check_root()
     interruption = invocation.interruption
@@ -40,7 +40,7 @@ def carry_out(invocation: Invocation, role: str) -> int:
     stop_timer()  # the command may take its time to end
     if interruption.signal != signal.SIGHUP:  # the job outlives a lost terminal
         manual.stop_unit(role)
-    hint = f"`polity job logs {shell_word(role)}` shows how far the job has come"
+    hint = f"run `polity job logs {shell_word(role)}` to see the job's output so far"
     raise _error("interrupted", 128 + interruption.signal, hint)
 
 
@@ -48,7 +48,7 @@ def _print_result(invocation: Invocation, role: str, report: Mapping[str, Any]) 
     code = report["exit_code"]
     data = {key: report[key] for key in ("outcome", "role", "attempt", "exit_code")}
     data["slot"] = split_attempt(report["slot"])[0] if report["slot"] else None
-    text = report["reason"] or f"{role} ended with {code}"
+    text = report["reason"] or f"{role} exited with status {code}"
     if code == 0:
         return invocation.report(Answer(data, note=f"polity: {text}"))
     has_unit_said_why = report["outcome"] == RunOutcome.NOT_STARTED

@@ -50,6 +50,6 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
             "warnings": work.doubts,
             "seconds": invocation.seconds(),
         }
-        moved = f"; it has given up {', '.join(work.moved)}" if work.moved else ""
+        moved = f"; it has released {', '.join(work.moved)}" if work.moved else ""
         note = "\n".join(f"polity: {printable(doubt)}" for doubt in work.doubts)
         return invocation.report(Answer(data, printable(f"{work.node} is drained{moved}"), note=note))

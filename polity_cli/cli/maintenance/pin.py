@@ -57,7 +57,9 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
     """
     check_choice(roles, is_all=is_all)
     if is_all and on is not None:
-        raise BadInput("--all pins each service where it runs", hint="with --on, name the role")
+        raise BadInput(
+            "--all and --on cannot be used together", hint="with --on, specify a role instead of --all"
+        )
     work = Pinning(roles, reason, None if on is None else check_name(on, "node name", MAX_NODE_BYTES))
     with open_invocation("pin", options) as invocation:
         work.run(invocation.patience())
@@ -75,12 +77,14 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
             "warnings": work.warnings,
             "seconds": invocation.seconds(),
         }
-        return invocation.report(Answer(data, "\n".join(lines) or "no service runs, so nothing is pinned"))
+        return invocation.report(
+            Answer(data, "\n".join(lines) or "no service is running, so nothing is pinned")
+        )
 
 
 def check_choice(roles: tuple[str, ...], *, is_all: bool) -> None:
     if bool(roles) == is_all:
-        raise BadInput("give either roles or --all", hint="`polity service list` shows the roles")
+        raise BadInput("specify either roles or --all", hint="run `polity service list` to see the roles")
 
 
 def pins_data(nodes: Mapping[str, str]) -> list[dict[str, str]]:

@@ -60,7 +60,7 @@ def rebalance(dry_run: bool, options: Options) -> int:
 
 
 def _line(move: SeatMove, verb: str) -> str:
-    way = "home to" if move.is_home else "to"
+    way = "to its preferred node" if move.is_home else "to"
     return f"{verb} {move.seat} from {move.source} {way} {move.target}"
 
 
@@ -71,7 +71,7 @@ def _data(move: SeatMove) -> dict[str, object]:
 def _summary(work: Rebalance, *, dry_run: bool) -> str:
     counts = ", ".join(f"{count} on {node}" for node, count in sorted(work.load.items()))
     if not counts:
-        return "no service runs, so there is nothing to move"
+        return "no service is running, so there is nothing to move"
     if not work.moves:
         return f"nothing to move; services: {counts}"
     return f"services {'afterwards' if dry_run else 'now'}: {counts}"

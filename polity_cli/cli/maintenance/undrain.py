@@ -36,5 +36,5 @@ def undrain(node: str | None, reason: str, options: Options) -> int:
             "was_drained": was_drained,
             "seconds": invocation.seconds(),
         }
-        text = f"{name} takes roles again" if was_drained else f"{name} was not drained"
+        text = f"{name} can run services and jobs again" if was_drained else f"{name} was not drained"
         return invocation.report(Answer(data, text))

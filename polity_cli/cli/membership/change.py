@@ -103,7 +103,7 @@ def rule(
 ) -> int:
     """Change how many votes a quorum requires. A setting that you omit keeps its current value."""
     if percent is None and min_votes is None:
-        raise click.UsageError("give --percent, --min-votes or both", ctx=click.get_current_context())
+        raise click.UsageError("specify --percent, --min-votes or both", ctx=click.get_current_context())
     with open_invocation("voters rule", options) as invocation:
         status = _ask_voters(invocation)
         wish = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
@@ -158,7 +158,10 @@ def _change(
     still_tagged = [node.name for node in session.members() if node.is_live_voter and node.name in removed]
     note = ""
     if still_tagged:
-        note = f"{', '.join(still_tagged)}: remove the voters' tag there, or the node is added again."
+        note = (
+            f"Remove the voter tag from Serf on {', '.join(still_tagged)}, or polity will undo this removal "
+            "automatically."
+        )
     data = _data(outcome, plan, electorate, carried, invocation.seconds())
     return Answer(data, _describe_change(electorate, plan, outcome, carried), note=note)
 
@@ -193,7 +196,8 @@ def _describe_plan(plan: VoterSetPlan) -> str:
         lines.append("nothing to do")
     elif plan.lacks:
         lines.append(
-            f"this change is refused: NOTHING could be decided after it until {plan.lacks} more voters answer"
+            f"this change is refused: the cluster would have no quorum until {plan.lacks} more of the "
+            "voters answer"
         )
     return "\n".join(lines)
 
@@ -207,4 +211,4 @@ def _describe_change(
         done = f"changed, {counted(len(carried), 'role')} carried over"
     # Another node may have changed the electorate at the same time.
     answering = plan.answer_after if electorate.current == plan.target else None
-    return f"{done}: electorate {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"
+    return f"{done}: voter list version {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"

@@ -43,15 +43,18 @@ def dissolve(yes: bool, options: Options) -> int:
         kept = error = None
         if inventory is None:
             outcome = "nothing_to_do"
-            text = f"{session.node} belongs to no polity"
+            text = f"{session.node} does not belong to any polity cluster"
             hint = (
-                "When no node of its old polity is left, run `polity voters sync` on a node of the other one."
+                "When all nodes have left the old cluster, run `polity voters sync` on a node of the "
+                "cluster that you are keeping."
             )
         elif not yes:
             outcome = "planned"
             text = _describe(inventory)
             hint = f"{_consequences(inventory)}. {LOST_LOCKS}"
-            error = BadInput("nothing was done: this cannot be undone, so it needs --yes", hint=hint)
+            error = BadInput(
+                "nothing was changed: leaving the cluster cannot be undone, so it needs --yes", hint=hint
+            )
         else:
             with closing(
                 open_ledger(invocation.settings.state_dir, session.namespace, session.node)
@@ -60,8 +63,8 @@ def dissolve(yes: bool, options: Options) -> int:
             outcome = "dissolved"
             hint = _next_steps(session.node, inventory)
             text = (
-                f"{_describe(inventory)}\n{session.node} has left polity {inventory.polity.hex()}\n"
-                f"its ledger is kept in {kept.ledger}\nits roles are listed in {kept.roles}"
+                f"{_describe(inventory)}\n{session.node} has left cluster {inventory.polity.hex()}\nits "
+                f"ledger is kept in {kept.ledger}\nits roles are listed in {kept.roles}"
             )
         data = {
             "outcome": outcome,
@@ -80,9 +83,9 @@ def dissolve(yes: bool, options: Options) -> int:
 
 def _describe(inventory: Inventory) -> str:
     nodes = ", ".join(inventory.same) or "no node"
-    lines = [f"polity {inventory.polity.hex()}, electorate {inventory.epoch}, answered by {nodes}"]
+    lines = [f"cluster {inventory.polity.hex()}, voter list version {inventory.epoch}, answered by {nodes}"]
     if inventory.others:
-        lines.append(f"in another polity: {', '.join(inventory.others)}")
+        lines.append(f"in another cluster: {', '.join(inventory.others)}")
     lines = [printable(line) for line in lines]
     for role, tenure, source in inventory.roles:
         lines.append(f"  {sentence(role, tenure)}{'' if source == 'quorum' else ', according to its ledger'}")
@@ -92,20 +95,21 @@ def _describe(inventory: Inventory) -> str:
 def _consequences(inventory: Inventory) -> str:
     if not inventory.others:
         return (
-            "no node of another polity answers here: if there is no other, --yes gives up the only polity, "
-            "with all its roles"
+            "no node of another cluster answers. If there is no other cluster, --yes gives up your only "
+            "cluster and all its roles"
         )
     return (
-        "with --yes this node leaves its polity, whose roles end when its last node has left (of "
-        f"{', '.join(inventory.same)}). The polity of {', '.join(inventory.others)} keeps its roles"
+        "with --yes, this node leaves its cluster, whose roles are lost once all of its nodes "
+        f"({', '.join(inventory.same)}) have left. The cluster of {', '.join(inventory.others)} keeps its "
+        "roles"
     )
 
 
 def _next_steps(node: str, inventory: Inventory) -> str:
     rest = [name for name in inventory.same if name != node]
     first = f"Now run `polity dissolve --yes` on {', '.join(rest)}, then" if rest else "Now run"
-    other = inventory.others[0] if inventory.others else "a node of the other polity"
+    other = inventory.others[0] if inventory.others else "a node of the other cluster"
     return (
-        f"{first} `polity voters sync` on {other}. The other polity counts its own terms, which may be "
-        "lower: reset each resource that has seen a term of this list as a fencing token."
+        f"{first} `polity voters sync` on {other}. Terms in the other cluster may be lower than those "
+        "listed here, so reset any resource that has stored one of them as a fencing token."
     )

@@ -62,9 +62,9 @@ def found(
     """
     if percent < 50:
         raise BadInput(
-            f"a quorum of more than {percent:g} percent is unsafe: two such quorums need not have a voter in "
-            "common, and could elect two nodes",
-            hint="--percent takes 50 (more than half of the voters) to 100 (all of them)",
+            f"--percent {percent:g} is unsafe: two separate groups of voters could each form a quorum and "
+            "elect different nodes (split brain)",
+            hint="use a value from 50 (more than half of the voters) to 100 (all of them)",
         )
     rule = QuorumPercentage(percent / 100, min_votes)
     sources = {context.get_parameter_source(name) for name in ("percent", "min_votes")}
@@ -98,10 +98,15 @@ def found(
 def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | None) -> None:
     """Raise FoundingRefused if the existing polity does not match the given options."""
     roll = electorate.current
-    hint = "see `polity voters`; to change the polity, use `polity voters add` and `polity voters rule`"
+    hint = (
+        "run `polity voters` to see the current voters and quorum. To change them, use `polity voters add` "
+        "or `polity voters rule`"
+    )
     if expect is not None and roll.n < expect:
-        raise FoundingRefused(f"the polity was founded before, with {roll.n} voters, not {expect}", hint=hint)
+        raise FoundingRefused(
+            f"the cluster is already bootstrapped with {roll.n} voters, not {expect}", hint=hint
+        )
     if rule is not None and rule != roll.rule:
         raise FoundingRefused(
-            f"the polity was founded before, with another quorum rule ({roll.rule})", hint=hint
+            f"the cluster is already bootstrapped with a different quorum rule ({roll.rule})", hint=hint
         )

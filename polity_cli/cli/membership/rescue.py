@@ -84,7 +84,7 @@ def rescue(
     """
     with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
         if show and confirmed:
-            raise BadInput(f"--show and {_FLAG} exclude each other", hint="use --show first")
+            raise BadInput(f"--show and {_FLAG} cannot be used together", hint="use --show first")
         settings = location.settings()
         name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
         if show:
@@ -93,11 +93,12 @@ def rescue(
             memory = rescuing.show(path, name)
             lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
-                f"nothing was done: a rescue loses all decisions that {lost} made without {name}, and if "
-                "these nodes ever come back, there are two polities, each with its own holders. "
-                + LOST_LOCKS,
-                hint=f"if `polity voters` finds no quorum and these nodes are lost for ever, add {_FLAG}. "
-                "First compare the survivors with --show, and rescue the one that knows most",
+                f"nothing was changed: a rescue loses all decisions that {lost} made without {name}. If the "
+                "lost nodes ever come back, they form a second cluster, and a role can have two holders "
+                "(split brain). " + LOST_LOCKS,
+                hint="if `polity voters` finds no quorum and the nodes are permanently lost, follow the "
+                "steps in `polity voters rescue --help`: compare the survivors with --show, then add "
+                f"{_FLAG} on the most up-to-date one",
             )
         return invocation.report(_rescued(rescuing.carry_out(path, name, also=also, jump=jump)))
 
@@ -126,14 +127,14 @@ def _show(memory: LedgerContent) -> Answer:
     electorate = memory.electorate
     head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"
     if electorate.node_of(me.voter) != memory.node:
-        head += f"; {memory.node} is NOT one of them"
+        head += f"; {memory.node} is NOT one of the voters"
     rows = _table(
         [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in memory.roles]
     )
     note = (
-        "Higher numbers are newer, for the electorate, for terms, and for ballot rounds (which are times in "
-        "milliseconds). A `confirmed` tenure was decided; an `accepted` tenure may have been decided. For a "
-        "`promised` role only the name is known."
+        "Choose the survivor with the highest voter list version, then the highest terms, then the highest "
+        "ballots (the times in milliseconds at the end of each line). A `confirmed` term was decided, and "
+        "an `accepted` term may have been. For a `promised` role, only the name is known."
     )
     return Answer(_data(memory), "\n".join([head, *rows]), note=note)
 
@@ -149,15 +150,19 @@ def _rescued(done: Rescued) -> Answer:
         "record": done.record,
     }
     lines = [
-        f"rescued: {after.node}, voter {after.me.voter.hex()}, alone is {_describe(after.electorate)}",
+        (
+            f"rescued: {after.node} (voter {after.me.voter.hex()}) is now the only voter: "
+            f"{_describe(after.electorate)}"
+        ),
         *_table([(row, f"(before: term {term}, {row.known})") for row, term in done.changes()]),
         f"old ledger: {done.kept}",
         f"record:     {done.record}",
     ]
     note = (
-        "Now run `polity dissolve --yes` on every other node that has a ledger of the old polity "
-        f"{before.me.polity.hex()}; then `polity voters add` adds the node. Check `polity roles`: "
-        "decisions made without this node are missing there. " + LOST_LOCKS
+        "Now run `polity dissolve --yes` on every other node that has a ledger of the old cluster "
+        f"{before.me.polity.hex()}, and then `polity voters sync` on this node. Check `polity roles`, "
+        "because decisions made without this node are lost. `polity voters rescue --help` lists the "
+        "remaining steps. " + LOST_LOCKS
     )
     return Answer(data, "\n".join(lines), note=note)
 
@@ -175,6 +180,6 @@ def _describe(electorate: Electorate) -> str:
     roll = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (
-        f"electorate {electorate.epoch} of polity {electorate.polity.hex()}, {counted(roll.n, 'voter')} "
-        f"({names}), quorum {roll.q}"
+        f"voter list version {electorate.epoch} of cluster {electorate.polity.hex()}, "
+        f"{counted(roll.n, 'voter')} ({names}), quorum {roll.q}"
     )

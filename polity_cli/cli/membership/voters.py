@@ -106,15 +106,18 @@ def voter_table(status: VoterList) -> str:
     electorate = status.electorate
     head = (
         f"{counted(electorate.current.n, 'voter')}, quorum {status.quorum} ({electorate.current.rule}), "
-        f"electorate {electorate.epoch} of polity {electorate.polity.hex()}"
+        f"voter list version {electorate.epoch} of cluster {electorate.polity.hex()}"
     )
     if electorate.is_joint:
-        head += f"\nCHANGING to {size_of(electorate.goal)}; until then both electorates decide together"
+        head += (
+            f"\nCHANGING to {size_of(electorate.goal)}; until then, decisions need both the old and the new "
+            "voters"
+        )
     width = max(len(printable(row.node)) for row in status.voters)
     state_width = max(len(_state(row)) for row in status.voters)
     rows = [
         f"  {printable(row.node):{width}}  {row.status:8}  {_state(row):{state_width}}  "
-        f"{row.voter}{'' if row.enrolled else '  not enrolled: its votes do not count'}"
+        f"{row.voter}{'' if row.enrolled else '  not on the voter list: its votes do not count'}"
         f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
         for row in status.voters
     ]
@@ -127,7 +130,7 @@ def voter_table(status: VoterList) -> str:
     elif spare == 0:
         state = f"{answering}; none of them may fail"
     elif electorate.is_joint:
-        state = f"NO QUORUM: {answering}; both the old and the new electorate need a quorum"
+        state = f"NO QUORUM: {answering}; a quorum of both the old and the new voters is needed"
     else:
         state = f"NO QUORUM: {answering}, {status.quorum} are needed"
     return "\n".join([head, *rows, state])

@@ -43,16 +43,17 @@ def clear(role: str, node: str | None, options: Options) -> int:
         if node is not None:
             if (node := known_as(node, nodes)) not in nodes:
                 raise BadInput(
-                    f"Serf does not show {node} alive", hint=f"these nodes are alive: {', '.join(nodes)}"
+                    f"{node} is not a live member of the Serf cluster",
+                    hint=f"these nodes are alive: {', '.join(nodes)}",
                 )
             nodes = [node]
         with suppress(NoQuorum):
             role = session.name_of(role, deadline=invocation.deadline)
         if not (answers := clear_role(session, role, nodes, keeps_tie=True)):
             raise Unfit(
-                f"no agent has answered on {', '.join(nodes)}",
-                hint="only `polity agent` remembers failed starts. If it should run there, see `polity "
-                "doctor`",
+                f"`polity agent` did not answer on {', '.join(nodes)}",
+                hint="failed starts are recorded only on nodes that run `polity agent`. If it should be "
+                "running, run `polity doctor` there",
             )
         remembered = {name: _cleared(work) for name, work in sorted(answers.items())}
         found = {name: what for name, what in remembered.items() if what}
@@ -67,7 +68,10 @@ def clear(role: str, node: str | None, options: Options) -> int:
 
 
 def _cleared(work: WorkReport) -> str:
-    double_mount = work.mounted_beside and f"it had the disk mounted while {work.mounted_beside} had the lock"
+    double_mount = (
+        work.mounted_beside
+        and f"it had the disk mounted while the disk was assigned to {work.mounted_beside}"
+    )
     return "; ".join(filter(None, (double_mount, work.failure or work.line)))
 
 
@@ -77,6 +81,7 @@ def _unreached(session: Session, silent: list[str]) -> Unfit | None:
     if not nodes:
         return None
     return Unfit(
-        f"the agent has not answered on {', '.join(sorted(nodes))}, so a failure may remain there",
-        hint="see `polity doctor` there, and then run this command again",
+        f"`polity agent` did not answer on {', '.join(sorted(nodes))}, so a failure may still be recorded "
+        "there",
+        hint="run `polity doctor` there, and then run this command again",
     )

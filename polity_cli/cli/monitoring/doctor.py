@@ -38,7 +38,7 @@ def doctor(as_json: bool, location: Location) -> int:
         if failed:
             error_class = SerfError if "serf" in failed else Unfit
             error = error_class(
-                f"doctor has found problems on this node: see the lines marked FAIL ({', '.join(failed)})"
+                f"found problems on this node: see the lines marked FAIL ({', '.join(failed)})"
             )
         data = {
             "outcome": "unfit" if failed else "fit",

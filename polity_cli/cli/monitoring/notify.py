@@ -53,12 +53,12 @@ def send_test(as_json: bool, location: Location) -> int:
         settings = invocation.settings
         if (table := settings.notify) is None:
             raise BadConfiguration(
-                "the configuration has no table [notify]",
+                "the configuration has no [notify] table",
                 hint=f"add [notify] with a url to {settings.config or '/etc/polity/polity.toml'}",
             )
         node, warnings = _ask_agents(settings)
         channel = Channel(table, node, Stop())
-        where = f"in the table [notify] of {settings.config}"
+        where = f"in the [notify] table of {settings.config}"
         try:
             channel.send(trial(table, node))
         except DeliveryFailed as error:
@@ -69,7 +69,7 @@ def send_test(as_json: bool, location: Location) -> int:
                 channel.call_heartbeat_url()
         except DeliveryFailed as error:
             text = f"the test message was delivered, but the heartbeat was not: {error}"
-            raise Unfit(text, hint=f"check the heartbeat's URL {where}") from None
+            raise Unfit(text, hint=f"check the heartbeat URL {where}") from None
         data = {"outcome": "sent", "node": node, "has_heartbeat": channel.has_heartbeat, "warnings": warnings}
         text = f"{node} has sent a test message{' and a heartbeat' * channel.has_heartbeat}"
         return invocation.report(Answer(data, text, note=". ".join(warnings)))
@@ -86,4 +86,4 @@ def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
                 sleep(_POLL_S)
             return session.node, [f"{finding.text}; {finding.advice}" for finding in findings]
     except PolityError as error:
-        return socket.gethostname(), [f"cannot check whether the agents send: {error}"]
+        return socket.gethostname(), [f"cannot check whether `polity agent` sends notifications: {error}"]

@@ -140,7 +140,7 @@ def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
         if node["status"] == MemberStatus.ALIVE and not node["has_report"]
     ]
     if unseen:
-        lines.append(f"  no report, so disk, clock and starts are not known: {_names(unseen, most is None)}")
+        lines.append(f"  no report from `polity agent`, so not fully checked: {_names(unseen, most is None)}")
     return lines
 
 

@@ -8,5 +8,5 @@ from polity_cli.system.clock import Deadline
 
 def note_on_block(session: Session, seat: str, holder: str | None, deadline: Deadline) -> str:
     if node := blocking_node(session, seat, holder, deadline):
-        return printable(f"{seat} starts only when its work on {node} has stopped; see `polity status`")
+        return printable(f"{seat} can start only when it has stopped on {node}; see `polity status`")
     return ""

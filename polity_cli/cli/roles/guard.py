@@ -17,7 +17,7 @@ DEFAULT_WAIT_S = 60.0
 
 def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
     if not 0 <= value < 1e6:
-        raise click.BadParameter("give a number of seconds, such as 60, or 0 for no waiting")
+        raise click.BadParameter("must be a number of seconds, such as 60, or 0 for no waiting")
     return value
 
 
@@ -109,13 +109,15 @@ def guard(
         given = [name for name in ("term", "role") if _is_on_command_line(ctx, name)]
         if given or command:
             what = "CMD" if command else f"--{given[0]}"
-            raise click.UsageError(f"--show changes nothing: leave out {what}", ctx=ctx)
+            raise click.UsageError(f"--show and {what} cannot be used together", ctx=ctx)
     elif term is None:
-        raise click.UsageError("give --term, or set POLITY_TERM", ctx=ctx)
+        raise click.UsageError("specify --term, or set POLITY_TERM", ctx=ctx)
     if not state:
         raise click.UsageError("--state is empty", ctx=ctx)
     if command and as_json:
-        raise click.UsageError("--json does not go with CMD, because stdout is CMD's", ctx=ctx)
+        raise click.UsageError(
+            "--json and CMD cannot be used together, because CMD writes to stdout", ctx=ctx
+        )
     with open_invocation("guard", Options(as_json=as_json)) as invocation:
         if show or term is None:
             return invocation.report(_show(state))
@@ -141,7 +143,7 @@ def _show(path: str) -> Answer:
     else:
         text = f"{path}: {_role_prefix(state)}term {state.term} is the highest seen"
     if running is not None:
-        text += f"; {running} runs"
+        text += f"; {running} is running"
     return Answer(_result("shown", path, None), text)
 
 

@@ -29,13 +29,13 @@ from polity_cli.status.role_log import LoggedMove, RoleLog, move_of, read_log
 from polity_cli.status.work_events import WorkEvent, work_events
 from polity_cli.system.clock import utc
 
-_STARTED_HERE = "the node already held the role, and takes a new term for its work"
+_STARTED_HERE = "the node already held the role, and began a new term to start running it"
 _PLAIN = {
     RUN_STARTS: _STARTED_HERE,
     FORMER_RUN_STARTS: _STARTED_HERE,
-    CLOSED: "the Python program stopped its work, and gave the role back",
-    LEFT_HELD: f"given back late: {WHY_LEFT_HELD}",
-    NOT_STARTED: "given back before the work had started",
+    CLOSED: "the Python program stopped using the role, and released it",
+    LEFT_HELD: f"released late: {WHY_LEFT_HELD}",
+    NOT_STARTED: "released before anything was started",
 }
 """What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""
 
@@ -88,7 +88,7 @@ class _FoundLog(NamedTuple):
 def _from_ledger(invocation: Invocation, role: str, limit: int) -> Answer:
     node, ledger = invocation.open_ledger()
     role_log = RoleLog(known_history(ledger, role, limit=limit))
-    note = f"from the ledger of {node}, which may lack some terms"
+    note = f"from the ledger of {node}, which may be missing some terms"
     return _answer(invocation, role, limit, _FoundLog(role_log, note=note, is_cached=True))
 
 
@@ -118,8 +118,8 @@ def _answer(invocation: Invocation, role: str, limit: int, found: _FoundLog) -> 
         return Answer(data, error=never_held(role, FROM_LEDGER if found.is_cached else ""))
     lines = []
     if role_log.lacks_early_terms(limit):
-        who = "this ledger lacks" if found.is_cached else "no answering voter knows"
-        lines.append(f"...  earlier terms that {who}")
+        who = "this node's ledger" if found.is_cached else "the reachable voters"
+        lines.append(f"...  earlier terms are not available from {who}")
     if role_log.entries:
         lines += _lines(role_log.entries, found.events)
     if role_log.term > role_log.newest_term:
@@ -161,7 +161,7 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
         while earlier is not None and pending and pending[0].at < entry.at:
             lines.append(line("", *pending.pop(0)))
         if earlier is not None and missing([entry, earlier]):
-            lines.append(f"{'...':>{digits}}  terms that no answering voter knows")
+            lines.append(f"{'...':>{digits}}  these terms are not available from the reachable voters")
         lines.append(line(str(entry.term), entry.at, _holder_of(entry), _details(entry, earlier)))
     return lines + [line("", *event) for event in pending]
 

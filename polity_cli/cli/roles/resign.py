@@ -46,8 +46,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     check_seats(role, seats)
     if seats > 1 and term is not None:
         raise BadInput(
-            "--max and --term exclude each other",
-            hint="each seat has its own terms: name the seat, as ROLE#2",
+            "--max and --term cannot be used together",
+            hint="each seat has its own terms, so omit --max and specify the seat, for example ROLE#2",
         )
     if released:
         # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.
@@ -96,9 +96,9 @@ def _refusal(role: str, tenure: Tenure, node: str, term: int | None) -> GuardFai
     if tenure.holder == node:
         return GuardFailed(
             f"{node} holds {role} in term {tenure.term}, not in term {term}, so it keeps the role",
-            hint="leave out --term to give the role back in any term",
+            hint="omit --term to release the role regardless of its term",
         )
     return GuardFailed(
-        f"{tenure.holder} holds {role} (term {tenure.term}), so {node} cannot give it back",
+        f"{tenure.holder} holds {role} (term {tenure.term}), so {node} cannot release it",
         hint="to take the role from another node, use `polity recall`",
     )

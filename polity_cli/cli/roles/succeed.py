@@ -28,10 +28,10 @@ def succeed(location: Location) -> int:
     """
     settings = location.settings()
     if not settings.roles:
-        say("polity: nothing to do: the configuration has no table [roles.NAME]")
+        say("polity: nothing to do: the configuration has no [roles.NAME] table")
     log_to_terminal()
     stop_signal = StopSignal()
     service = FailoverService(settings, stop_signal)
     if not service.run_once():
-        say("polity: another process on this node manages the roles already")
+        say("polity: another process on this node is already managing failover")
     return 128 + stop_signal.number if stop_signal.number else 0

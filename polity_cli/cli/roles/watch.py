@@ -161,7 +161,7 @@ def _parse_since(text: str, roles: tuple[str, ...]) -> tuple[str, int]:
     role, _, term = text.rpartition("=")
     role = composed(role)
     if not role or not (term.isascii() and term.isdigit()) or int(term) > MAX_TERM:
-        raise click.UsageError(f"--since {text}: write a role and a term, such as --since backup=7")
+        raise click.UsageError(f"--since {text}: expected a role and a term, such as --since backup=7")
     if roles and role not in map(composed, roles):
         raise click.UsageError(f"--since {text}: {role} is not one of the watched roles")
     return check_role(role), int(term)

@@ -34,8 +34,8 @@ def check(job: Job, options: Options) -> None:
     job.bounds.check()
     table = settings.misspelt_table(job.role)
     if table is not None:
-        why = "it has an invisible character" if invisible_in(job.role) else "case matters in names"
-        terminal.say(f"polity: the table [roles.{table}] does not apply to {shell_word(job.role)}: {why}")
+        why = "it has an invisible character" if invisible_in(job.role) else "names are case-sensitive"
+        terminal.say(f"polity: the [roles.{table}] table does not apply to {shell_word(job.role)}: {why}")
     if job.line:
         for warning in warnings_about(job.line):
             terminal.say(f"polity: {warning}")
@@ -148,7 +148,7 @@ def _error_to_show(
 ) -> PolityError:
     """Return the error, or after a signal the error that says how far the run had come."""
     if interruption.signal and runs.started is not None:
-        return PolityError("interrupted; this node makes no further attempt")
+        return PolityError("interrupted; this node will not make another attempt")
     if isinstance(error, Interrupted):
         return PolityError(interruption.message())
     may_still_win = isinstance(error, OutcomeUnknown) and runs.latest is not None and runs.latest.held is None

@@ -57,7 +57,7 @@ class TerminalFrontend(Frontend):
 
     @contextmanager
     def giving_back(self, held: HeldRole) -> Iterator[Stop]:
-        slow = f"still giving {held.job.role} back; Ctrl-C leaves that to the voter on {held.node}"
+        slow = f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
         status = terminal.StatusLine()
         interruption = Interruption()
         self._giving_back = interruption

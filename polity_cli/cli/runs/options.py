@@ -16,7 +16,7 @@ _DOCKER = HealthCheck("")
 
 def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
     if value is not None and value % 1:
-        raise click.BadParameter("voters count a lease in whole seconds: give 2 or 3, not 2.5")
+        raise click.BadParameter("a lease must be in whole seconds, such as 2 or 3")
     return None if value is None else int(value)
 
 
@@ -58,7 +58,9 @@ def health_of(
     command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
 ) -> HealthCheck | None:
     """The health check that these options ask for. Raises BadInput."""
-    hint = "give a command that succeeds while the service works, such as --health-cmd 'curl -fsS localhost'"
+    hint = (
+        "use a command that succeeds while the service is healthy, such as --health-cmd 'curl -fsS localhost'"
+    )
     if command is not None:
         if not command.strip():
             raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)

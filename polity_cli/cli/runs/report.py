@@ -80,7 +80,7 @@ def write(path: str, data: dict[str, object]) -> None:
         elif _is_writable(stream):
             os.write(stream, text.encode())
         else:
-            raise OSError(errno.EAGAIN, "nobody reads from it")
+            raise OSError(errno.EAGAIN, "no process is reading from it")
     except OSError as error:
         terminal.print_error(PolityError(f"the report {path} cannot be written: {error.strerror}"))
 

@@ -63,10 +63,10 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
         word = name.upper().removeprefix("SIG")
         number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
     except (KeyError, ValueError):
-        raise click.BadParameter(f"{name!r} is not a signal: give a name such as TERM, INT or QUIT") from None
+        raise click.BadParameter(f"{name!r} is not a signal: use a name such as TERM, INT or QUIT") from None
     if number in (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT):
         raise click.BadParameter(
-            f"{number.name} does not end a command: give a name such as TERM, INT or QUIT"
+            f"{number.name} does not terminate a command: use a signal such as TERM, INT or QUIT"
         )
     return number
 
@@ -296,8 +296,8 @@ def bounds_of(lease_s: int) -> Bounds:
     for name in ("check", "grace", "kill_grace"):
         if source_of(name) is not ParameterSource.DEFAULT:
             raise BadInput(
-                f"--lease and --{name.replace('_', '-')} exclude each other",
-                hint="give --lease alone, or --take-over with --check, --grace and --kill-grace",
+                f"--lease and --{name.replace('_', '-')} cannot be used together",
+                hint="use --lease alone, or --take-over with --check, --grace and --kill-grace",
             )
     return Bounds.of_lease(lease_s)
 
@@ -310,7 +310,7 @@ def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s:
     if within_s is not None and not job.line:
         raise BadInput(
             "--start-within needs --slot",
-            hint="add --slot with the job's cron schedule, from whose times the limit counts",
+            hint="add --slot with the job's cron schedule; the limit is measured from each scheduled time",
         )
     if retries or rerun:
         _check_attempts(job, "--rerun" if rerun else "--retries")
@@ -318,8 +318,8 @@ def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s:
         return job._replace(is_rerun=True)
     if retries and not job.takes_over:
         raise BadInput(
-            "--retries and --no-take-over exclude each other",
-            hint="a retry takes the role from a node that has died: leave one of them out",
+            "--retries and --no-take-over cannot be used together",
+            hint="omit one of them: a retry must be able to take the role over from a node that has died",
         )
     return job._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
 
@@ -329,7 +329,7 @@ def _check_attempts(job: Job, option: str) -> None:
     if not job.slot:
         raise BadInput(
             f"{option} needs --slot or --slot-id",
-            hint="the voters count attempts for a slot; to keep a service running, use --wait and --lease",
+            hint="only scheduled runs can be retried. To keep a service running, use --wait and --lease",
         )
     if not job.line:
         check_id_for_attempts(job.slot, option)
@@ -340,7 +340,10 @@ def _linger_s(linger: float, slot: str) -> float:
     if slot:
         return linger
     if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
-        raise BadInput("--linger needs --slot or --slot-id", hint="let CMD wait for the processes it starts")
+        raise BadInput(
+            "--linger needs --slot or --slot-id",
+            hint="omit --linger, and make CMD wait for the processes that it starts",
+        )
     return 0.0
 
 
@@ -350,8 +353,9 @@ def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
         return NO_SLOT
     if keep or None not in (line, slot_id):
         raise BadInput(
-            "--slot, --slot-id and --keep exclude each other",
-            hint="name the slot by a cron line or by an ID; a slot cannot be kept, because it is used once",
+            "--slot, --slot-id and --keep cannot be used together",
+            hint="choose one: a scheduled run has either a cron schedule or an ID, and always releases its "
+            "role",
         )
     if slot_id is not None:
         return check_slot(slot_id)

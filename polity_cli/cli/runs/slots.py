@@ -99,8 +99,8 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
         "seconds": seconds,
     }
     if not runs:
-        hint = "`polity run ROLE --slot ...` uses slots; `polity log ROLE` lists all terms"
-        return Answer(data, error=RoleUnfilled(f"no command has begun for a slot of {role}", hint=hint))
+        hint = "only jobs and `polity run --slot` have scheduled runs. For other roles, use `polity log ROLE`"
+        return Answer(data, error=RoleUnfilled(f"{role} has no scheduled runs yet", hint=hint))
     error = None
     if not runs[0].is_good:
         hint = SHARED_ROLE_HINT if runs[0].fate is SlotOutcome.MISSED and runs[0].reason else ""

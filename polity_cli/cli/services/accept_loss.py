@@ -40,8 +40,9 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
         resource = mirrors.resource_of(tie.definition()) if tie else None
         if resource is None:
             raise BadInput(
-                f"{role} has no mirrored disk with --fence disk on this node",
-                hint="run this on the node whose copy shall count. `polity service list` shows the roles",
+                f"{role} has no DRBD disk with --fence disk on this node",
+                hint="run this command on the node whose data you want to keep. `polity service list` shows "
+                "the roles",
             )
         session = invocation.connect()
         node = session.node
@@ -49,7 +50,10 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
         loss = mirrors.find_loss(session, role, resource, invocation.deadline)
         if loss is None:
             return invocation.report(
-                Answer({"outcome": "not_stale", **data}, f"the copy on {node} can start")
+                Answer(
+                    {"outcome": "not_stale", **data},
+                    f"{role} can already start with the data on {node}; nothing was changed",
+                )
             )
         if not yes and loss.is_confirmation:
             raise BadInput(
@@ -60,8 +64,8 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
             )
         if not yes:
             raise BadInput(
-                f"nothing was done: a start on {node} loses {loss.text}, for good",
-                hint="bring the other node back if you can. Otherwise switch it off, and only then add --yes",
+                f"nothing was changed: starting on {node} permanently loses {loss.text}",
+                hint="bring the other node back if you can. Otherwise power it off, and only then add --yes",
             )
         loss.accept(session)
         text = f"{role} can start on {node}, without {loss.text}"

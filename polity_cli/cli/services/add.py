@@ -195,7 +195,9 @@ def _carry_out(
     if plan.way is ApplyMethod.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
-        terminal.say(f"warning: {stopped} was stopped after all, because this node has not got {job.role}")
+        terminal.say(
+            f"warning: {stopped} was stopped after all, because this node did not acquire the role {job.role}"
+        )
     if verbose:
         written = [f"wrote {path}" for path in changes.written]
         note = "\n".join([*note.splitlines(), *written])
@@ -255,7 +257,7 @@ def _checked_session(
     except (SerfError, NoQuorum, NotFounded) as error:
         if not is_optional:
             raise
-        terminal.say(f"warning: the other nodes were not asked: {error}")
+        terminal.say(f"warning: could not check the other nodes: {error}")
         return None
     for warning in warnings:
         terminal.say(f"warning: {warning}")
@@ -272,15 +274,15 @@ def _effects(plan: ServicePlan, tie: ManagedService, definition: Definition, wil
     if plan.way is ApplyMethod.RELOAD and plan.holds:
         if plan.cause:
             return [f"{will} restart {definition.text}, because {plan.cause}"]
-        return [f"{will} change the line without a restart"]
+        return [f"{will} change the definition without a restart"]
     lines = []
     if running:
-        lines.append(f"{will} stop {running} on this node, because {plan.cause or 'it only stands by'}")
+        lines.append(f"{will} stop {running} on this node, because {plan.cause or 'this node is a standby'}")
     if plan.way is ApplyMethod.START:
         lines.append(f"{will} enable and start {tie.supervisor}")
     elif plan.cause and not plan.holds:
         lines.append(
-            f"on the holder of {definition.role}, this line needs a restart if {plan.cause} there too"
+            f"on the node that runs {definition.role}, this change needs a restart if {plan.cause} there too"
         )
     return lines
 

@@ -25,7 +25,11 @@ def fence_peer() -> int:
         refusal = _answer(resource)
     except Exception as error:  # noqa: BLE001 - DRBD would take polity's exit codes 3 to 7 for an answer
         refusal = f"{type(error).__name__}: {error}"
-    text = f"{resource} must not work alone: {refusal}" if refusal else f"{resource} works without its peer"
+    text = (
+        f"DRBD resource {resource} is not allowed to continue without its peer: {refusal}"
+        if refusal
+        else f"DRBD resource {resource} may continue without its peer"
+    )
     syslog.syslog(syslog.LOG_WARNING, text)
     terminal.say(text)
     return _REFUSED if refusal else _PEER_IS_OUTDATED

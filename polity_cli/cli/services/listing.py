@@ -58,7 +58,7 @@ def list_services(options: Options) -> int:
         members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
         silent = sorted(node for node in members if node not in reports)
         rows = [_row(entry, _remark(session, entry, invocation.deadline)) for entry in entries]
-        lines = columns([_HEAD, *rows]) if rows else ["No service is known; `polity service add` sets one up"]
+        lines = columns([_HEAD, *rows]) if rows else ["No services found; add one with `polity service add`"]
         if silent:
             lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
         data = {"services": [_data(entry) for entry in entries], "silent": silent}
@@ -93,7 +93,7 @@ def _remark(session: Session, entry: _ListedService, deadline: Deadline) -> str:
     """Return what holds the work back although the node's report does not say so, or ""."""
     node, work, _ = entry
     if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
-        return f" (waits for the work on {other} to stop)"
+        return f" (waiting for it to stop on {other})"
     with suppress(PolityError):
         if seems_drained(session, node) and is_drained(session, node, deadline.within(ANSWER_S)):
             return " (the node is drained)"
@@ -104,7 +104,7 @@ def _row(entry: _ListedService, remark: str) -> tuple[str, ...]:
     node, work, why = entry
     state = _state(entry)
     if is_home(node, work.prefer):
-        state += " (home)"
+        state += " (preferred)"
     state += remark
     if why:
         state += f": {why}"
@@ -127,7 +127,7 @@ def _state(entry: _ListedService) -> str:
         return Phase.UNFIT
     if phase == Phase.ENDED:
         return "not running"
-    return phase or "not known"
+    return phase or "unknown"
 
 
 def _data(entry: _ListedService) -> dict[str, object]:

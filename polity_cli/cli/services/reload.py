@@ -54,12 +54,15 @@ def answer_of(done: list[Reloaded]) -> Answer:
         if result is ReloadResult.REPLACED:
             lines.append(f"the supervisor of {role} runs the installed version")
         elif result is ReloadResult.NOT_RUNNING:
-            lines.append(f"the supervisor of {role} does not run")
+            lines.append(f"the supervisor of {role} is not running")
         if why:
             problems.append(f"the supervisor of {role} was not replaced: {why}")
     text = "\n".join(lines)
     if not problems:
-        return Answer({"outcome": "reloaded", "supervisors": rows}, text or "no supervisor runs on this node")
+        return Answer(
+            {"outcome": "reloaded", "supervisors": rows},
+            text or "no service supervisor is running on this node",
+        )
     error = StillWorking("; ".join(problems), hint=_hint_after(done))
     return Answer({"outcome": "incomplete", "supervisors": rows}, text, error=error)
 
@@ -67,7 +70,7 @@ def answer_of(done: list[Reloaded]) -> Answer:
 def _hint_after(done: list[Reloaded]) -> str:
     if any(reloaded.result is ReloadResult.TOO_OLD for reloaded in done):
         return (
-            "nothing was stopped. Once this node only stands by, as during its next drain, run "
+            "nothing was stopped. When this node is a standby, for example during its next drain, run "
             "`polity service reload` again"
         )
-    return "correct that, and run `polity service reload` again"
+    return "fix the problem, and run `polity service reload` again"

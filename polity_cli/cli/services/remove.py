@@ -64,7 +64,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
     target, name = uninstall.find(name, as_root=not dry_run)
     if target is None:
         untied = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
-        return Answer(untied, f"{name} has no role here")
+        return Answer(untied, f"{name} is not managed by polity on this node")
     definition = target.definition
     options = options_in(target.line.options)
     changes = layout.plan(target.tie, {})
@@ -84,7 +84,11 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
     if options:  # otherwise only drop-ins were left, and the role is a guess
         if not uninstall.free_locks(target):
             unblock = f"polity service unblock {shell_word(definition.role)}"
-            sentences.insert(1, f"The voters may not know that, and wait for this node: see `{unblock}`.")
+            sentences.insert(
+                1,
+                "The cluster may not have recorded this. If the service stays blocked on the other nodes, "
+                f"run `{unblock}`.",
+            )
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
         if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
@@ -105,21 +109,21 @@ def _check_still_running(definition: Definition) -> None:
 
 
 def _after_letting_go(definition: Definition) -> Iterator[str]:
-    verbs = "keeps running, and has" if len(definition.members) == 1 else "keep running, and have"
-    yield f"{definition.text} {verbs} no role any more."
+    verbs = "keeps running, and is" if len(definition.members) == 1 else "keep running, and are"
+    yield f"{definition.text} {verbs} no longer managed by polity."
     states = inspection.find(definition.units)
     disabled = [unit for unit, state in states.items() if state["UnitFileState"] != UnitFileState.ENABLED]
     if lost := [*definition.addresses, *disabled]:
-        yield f"After the next boot, polity will not bring back {', '.join(lost)}."
+        yield f"After the next boot, polity will not bring up {', '.join(lost)}."
 
 
 def _after_stop(definition: Definition) -> Iterator[str]:
-    verbs = "is stopped, and has" if len(definition.members) == 1 else "are stopped, and have"
-    yield f"{definition.text} {verbs} no role on this node any more."
+    verbs = "is stopped, and is" if len(definition.members) == 1 else "are stopped, and are"
+    yield f"{definition.text} {verbs} no longer managed by polity on this node."
     for unit, state in inspection.find(definition.units).items():
         if state["UnitFileState"] == UnitFileState.ENABLED:
             yield f"{unit} is enabled, so the next boot starts it, even if another node runs it."
-            yield f"To prevent that: `systemctl disable {shell_word(unit)}`."
+            yield f"To prevent that, run `systemctl disable {shell_word(unit)}`."
     for unit in definition.mounts:
         yield f"Any unit that needs {unit} now mounts it, even if another node has the disk."
         yield "To prevent that, remove the mount from /etc/fstab, or delete its unit."

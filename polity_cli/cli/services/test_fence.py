@@ -56,22 +56,30 @@ def try_fence(fence: str | None, yes: bool, location: Location) -> int:
 def _fence_in_use() -> Fence:
     fences = {tie.definition().fence for tie in ManagedService.all()}
     if {Fence.DISK, Fence.WATCHDOG} <= fences:
-        raise BadInput("this node uses two fences", hint="choose one by --fence; disk is harmless to try")
+        raise BadInput(
+            "this node uses both a disk fence and a watchdog fence",
+            hint="choose one with --fence. Testing the disk fence is harmless, but testing the watchdog "
+            "resets the machine",
+        )
     return Fence.DISK if Fence.DISK in fences else Fence.WATCHDOG
 
 
 def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
-    question = "This resets the machine at once, with all that runs on it. Go on?"
+    question = "This resets the machine immediately, without shutting anything down. Continue?"
     if not (is_confirmed or (os.isatty(0) and click.confirm(question, err=True))):
-        raise BadInput("nothing was tried", hint="if this machine may be reset now, confirm or add --yes")
+        raise BadInput(
+            "the watchdog was not tested, because the reset was not confirmed",
+            hint="if it is safe to reset this machine now, add --yes",
+        )
     invocation.restart_clock()
     fence_trial.check_node_is_spare(invocation.connect(), invocation.deadline)
     device = fence_trial.open_device()
     terminal.say(f"{device.candidate} should reset this machine in {device.timeout_s} s")
     fence_trial.starve(device, invocation.interruption)
     if invocation.interruption.is_set():
-        raise ElectionAborted("interrupted; the device is disarmed", may_take_effect=False)
+        raise ElectionAborted("interrupted; the watchdog is disarmed", may_take_effect=False)
     raise Unfit(
         f"{device.candidate} did not reset the machine within {fence_trial.limit_s(device)} s",
-        hint="it is no fence. Choose another device by watchdog_device in polity.toml, or use --fence manual",
+        hint="this device cannot be used for fencing. Set watchdog_device in polity.toml to another device, "
+        "or add the service with --fence manual",
     )

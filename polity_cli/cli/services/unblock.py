@@ -49,9 +49,10 @@ def unblock(role: str, yes: bool, options: Options) -> int:
         data = {"role": role, "node": node}
         if node is not None and not yes:
             raise BadInput(
-                f"nothing was done: the work of {role} may still be on {node}. If another node starts beside "
-                "that work, both have its address, and a shared disk is destroyed",
-                hint=f"switch {node} off, or see there that the work is gone. Only then add --yes",
+                f"nothing was changed: {role} may still be running on {node}. Starting it on a second node "
+                "would duplicate its virtual IP and destroy the data on a shared disk",
+                hint=f"power off {node}, or check there that the service has stopped and its mounts and "
+                "addresses are gone. Only then add --yes",
             )
         is_done = unblocking.lift(session, role, block, invocation.deadline)
         if not is_done:

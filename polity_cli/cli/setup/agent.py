@@ -50,5 +50,5 @@ def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
 def _main_pid() -> int:
     pid = os.environ.get("MAINPID", "")
     if not pid.isdecimal() or not int(pid):
-        raise BadInput("only systemd may give --reload", hint="run `systemctl reload polity`")
+        raise BadInput("--reload works only when systemd runs it", hint="run `systemctl reload polity`")
     return int(pid)

@@ -75,8 +75,10 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
     """Give the tour with `size` nodes and return the exit code. Raises BadInput, and Unfit without Serf."""
     if not _SMALLEST <= size <= _LARGEST:
         raise BadInput(
-            f"the tour takes {_SMALLEST} to {_LARGEST} nodes, not {size}",
-            hint="with fewer than 3 voters none may fail, and the tour kills one" if size < _SMALLEST else "",
+            f"the tour needs {_SMALLEST} to {_LARGEST} nodes, not {size}",
+            hint="the tour kills a node, and a cluster needs at least 3 voters to survive that"
+            if size < _SMALLEST
+            else "",
         )
 
     tour = Tour(out)
@@ -85,15 +87,15 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
         address = _serve_page(cluster.nodes[0])
         try:
             tour.found(cluster)
-            tour.say(f"A page shows all that follows: {address}")
+            tour.say(f"You can follow along on the status page: {address}")
             tour.give(cluster)
         except UnexpectedResult as error:
-            tour.say(f"This should not have happened: {error}")
+            tour.say(f"Unexpected result: {error}")
             return 1
         if keep:
             tour.wait(cluster, address)
         else:
-            tour.say("\nTo try commands yourself and look at the page: polity demo --keep")
+            tour.say("\nTo try commands yourself and explore the status page: polity demo --keep")
     tour.say("All nodes are stopped and their files are removed. Next, on real machines: polity init --help")
     return 0
 
@@ -148,7 +150,7 @@ class Tour:
         command = f"found --expect {cluster.size} --wait --timeout {_PATIENCE_S}"
         done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _PATIENCE_S)
         if done.returncode:
-            raise UnexpectedResult(f"the polity was not founded:\n{done.stderr}")
+            raise UnexpectedResult(f"the cluster could not be bootstrapped:\n{done.stderr}")
         self.say(
             f"All {cluster.size} nodes vote. Each decision needs a quorum: {cluster.size // 2 + 1} of them."
         )
@@ -160,7 +162,7 @@ class Tour:
 
         self.chapter(
             "A job that runs once",
-            "Every node has the same line in its crontab. The first node to ask runs the job; no other does.",
+            "Every node has the same crontab entry, but only the first node to ask runs the job.",
         )
         # The next time of this line is a day away, so all three nodes ask for the same slot.
         slot = f"--slot '0 {datetime.now(cron_zone()).hour} * * *'"
@@ -169,7 +171,8 @@ class Tour:
 
         self.chapter(
             "A service with a standby",
-            "Two nodes start the same line. One holds the role `web` and runs the service; the other waits.",
+            "Two nodes run the same command. One acquires the role `web` and runs the service; the other "
+            "waits.",
         )
         with self.start(last, _SERVICE) as holder:
             self.follow(holder, until="serving in term")
@@ -181,8 +184,8 @@ class Tour:
                 self._show_no_quorum(cluster, standby)
 
         self.chapter(
-            "A role without a command",
-            "`polity elect` gives a node a role until the node resigns, or another node recalls the role.",
+            "Leader election",
+            "`polity elect` makes a node the leader for a role, until it resigns or another node recalls it.",
         )
         self.show(first, "elect primary", expect=0)
         self.show(second, "elect primary", expect=3)
@@ -192,8 +195,9 @@ class Tour:
         dead = holder.node.name
         heir = standby.node.name
         self.chapter(
-            "A take-over",
-            f"{dead} dies: kill -9 to all its processes. {heir} waits until the lease of {dead} is over.\n",
+            "Failover",
+            f"{dead} crashes: all its processes are killed. {heir} takes over when the lease of {dead} "
+            "expires.\n",
         )
         killed_s = monotonic()
         holder.kill()
@@ -206,14 +210,15 @@ class Tour:
         name = holder.node.name
         self.chapter(
             "No quorum",
-            f"More nodes die, which leaves {left} of {cluster.size}. {name} cannot tell a dead node from a "
-            f"broken network.\nSo {name} stops its service before another node could start it.\n",
+            f"More nodes crash, leaving {left} of {cluster.size}. {name} cannot tell this from a network "
+            f"partition.\nTo prevent split brain, {name} stops its service before another node could start "
+            "it.\n",
         )
         for node in cluster.nodes[left:]:
             node.kill()
         self.follow(holder, until="has lost web")
         self.show(holder.node, "who web --timeout 2", expect=5)
-        self.say("\nThe dead nodes start again, with their votes on disk. The quorum is back:")
+        self.say("\nThe crashed nodes restart and read their votes from disk. The quorum is back:")
         cluster.heal(timeout_s=_PATIENCE_S)
         self.show(cluster.nodes[1], "run web --wait --lease 3 -- echo serving again", expect=0)
 

@@ -46,8 +46,8 @@ def export(as_json: bool) -> int:
 
 def _say_notes(notes: list[str], *, has_lines: bool) -> None:
     if not has_lines:
-        terminal.say("polity: no service and no job was added on this node")
+        terminal.say("polity: this node has no services or jobs to export")
     if notes:
-        terminal.say("polity: the script does not carry:")
+        terminal.say("polity: the script does not include the following, so check them on the new node:")
     for note in notes:
         terminal.say(f"  {note}")

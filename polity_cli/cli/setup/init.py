@@ -21,7 +21,10 @@ from polity_cli.setup.node import NodeSetup, decide_node
 from polity_cli.transport.serf_queries import expect_tag
 
 _DEFAULT_VOTERS = 3
-_NO_KEY = "This Serf has no key, so every host that reaches its port can vote: set encrypt_key on all nodes."
+_NO_KEY = (
+    "This Serf cluster has no encryption key, so any host that can reach its port can vote. Set encrypt_key "
+    "on all nodes."
+)
 
 
 @click.command(
@@ -56,13 +59,15 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
     with open_invocation("init", Options(as_json=options.as_json)) as invocation:
         if expect == 2:
             raise BadInput(
-                "with two voters, neither may fail",
-                hint="use three. Or start with --expect 1: each voter that joins is then enrolled at once",
+                "a cluster of two voters stops working if either of them fails",
+                hint="use at least three. Alternatively, start with --expect 1, and voters are added as "
+                "they join",
             )
         if expect == 1 and key_file:
             raise BadInput(
-                "--expect 1 founds a polity at once, and the cluster of the --key-file may have one already",
-                hint="leave --key-file out. To bring a node back into its cluster, use `polity join ADDRESS`",
+                "--expect 1 bootstraps a new cluster immediately, but the --key-file may belong to an "
+                "existing cluster",
+                hint="omit --key-file. To bring a node back into its cluster, use `polity join ADDRESS`",
             )
         given = read_keys(key_file) if key_file else []
         machine = this_machine(options.access)
@@ -85,8 +90,8 @@ def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[
     current = current_keys(machine)
     if given and (current or machine.peers) and set(current).isdisjoint(given):
         raise BadInput(
-            f"this node's cluster has {'another key than the --key-file' if current else 'no key'}",
-            hint="leave --key-file out; `serf keys` changes the key of a running cluster",
+            f"this node's cluster has {'a different key from the --key-file' if current else 'no key'}",
+            hint="omit --key-file. To change the key of a running cluster, use `serf keys`",
         )
     return current or given or ([new_key()] if may_create else [])
 
@@ -101,11 +106,12 @@ def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: b
     Serf forgets nodes that have failed, so after the first run nothing shows that the node was always alone.
     """
     if not node.votes:
-        raise BadInput("--expect 1 makes this node the only voter", hint="leave --no-vote out")
+        raise BadInput("--expect 1 makes this node the only voter", hint="omit --no-vote")
     is_apart = bool(machine.config.entries("retry_join")) and not machine.peers
     if (is_apart or not is_first_run) and machine.electorate(node.name) is None:
         raise FoundingRefused(
-            "this node was set up before, and its cluster may have a polity that the node does not see",
+            "refusing to bootstrap a new cluster: this node was set up before, and may belong to a cluster "
+            "that it cannot reach",
             hint=JOIN_HINT,
         )
 

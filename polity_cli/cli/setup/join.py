@@ -59,7 +59,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
     """
     with open_invocation("join", Options(as_json=options.as_json)) as invocation:
         if key_file and no_key:
-            raise BadInput("--key-file and --no-key exclude each other", hint="leave one of them out")
+            raise BadInput("--key-file and --no-key cannot be used together", hint="omit one of them")
         typed = addresses.parse(seed)
         given = [] if no_key else read_keys(key_file) if key_file else None
         machine = as_new_node(this_machine(options.access), options.request.name, is_asked=new_node)
@@ -106,11 +106,11 @@ def _ask_for_key() -> list[str]:
         return parse_keys(b"")
     if not sys.stdin.isatty():
         if not select.select([sys.stdin], [], [], _SILENT_S)[0]:
-            say("polity: reading the cluster's key from stdin; `ssh -t` gives a prompt instead")
+            say("polity: reading the cluster's key from stdin; use `ssh -t` to get a prompt instead")
         return parse_keys(sys.stdin.buffer.read())
     try:
         return parse_keys(
-            getpass.getpass("Paste the key that `polity init` has shown (it stays hidden): ").encode()
+            getpass.getpass("Paste the key that `polity init` printed (input is hidden): ").encode()
         )
     except EOFError:
         return parse_keys(b"")

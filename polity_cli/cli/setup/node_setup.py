@@ -136,7 +136,7 @@ def set_up(
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
         lines += [f"would write {path}" for path in precedence_units.missing()]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
-        lines += [f"would leave to you: {command}" for command in steps.by_hand]
+        lines += [f"you would need to run: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
     precedence_units.install()
@@ -151,7 +151,12 @@ def set_up(
     for file in changes.files:
         terminal.say(f"wrote {file.path}")
     if steps.by_hand:
-        lines = ["systemd does not run these programs. Start them, and run this command again to check:"]
+        lines = [
+            (
+                "systemd does not manage these programs. Start them yourself, and run this command again to "
+                "check:"
+            )
+        ]
         text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
         return Answer({"outcome": "not_started", **data}, text, note=note)
     status = terminal.StatusLine()
@@ -188,11 +193,15 @@ def _state(standing: BootstrapProgress) -> str:
     if (found := standing.found) is not None:
         names = ", ".join(voter.node for voter in found.electorate.voters)
         size = size_of(found.electorate.current, answering=found.quorum + found.spare)
-        return f"The polity is ready: {names}; {size}."
+        return f"The cluster is ready: {names}; {size}."
     if not standing.expected:
-        return "No voter knows a polity: wait for its voters, or in a new cluster run `polity found`."
+        return (
+            "No bootstrapped cluster was found. Wait for its voters to come up, or run `polity found` if "
+            "this is a new cluster."
+        )
     return (
-        f"The polity is founded when {standing.expected} voters have joined; it has {len(standing.voters)}."
+        f"The cluster will be ready when {standing.expected} voters have joined; it has "
+        f"{len(standing.voters)} so far."
     )
 
 
@@ -208,7 +217,7 @@ def _ports(node: NodeSetup, changes: SetupChanges) -> str:
             if settings.http
             else GossipAddress(node.address.host, HTTP_PORT)
         )
-        text += f" The page: http://{page}/"
+        text += f" Status page: http://{page}/"
     return text
 
 
@@ -218,12 +227,21 @@ def _advice(machine: LocalMachine, node: NodeSetup, standing: BootstrapProgress)
     electorate = found.electorate
     is_enrolled = any(voter.node == node.name for voter in electorate.voters)
     if is_enrolled and not node.votes:
-        yield "This node is still enrolled: remove it from the voters with `polity voters remove`"
+        yield (
+            "This node is still on the voter list. To remove it, run `polity voters remove "
+            f"{shell_word(node.name)}`"
+        )
     if node.votes and len(electorate.voters) > _USUAL_VOTERS:
-        yield f"More than {_USUAL_VOTERS} voters decide more slowly: join further nodes with --no-vote"
+        yield (
+            f"Having more than {_USUAL_VOTERS} voters slows down decisions: join additional nodes with "
+            "--no-vote"
+        )
     former = machine.config.text("node_name")
     if former != node.name and any(voter.node == former for voter in electorate.voters):
-        yield f"The former name is still a voter: run `polity voters remove {shell_word(former)}`"
+        yield (
+            "This node's previous name is still on the voter list: run `polity voters remove "
+            f"{shell_word(former)}`"
+        )
     elif text := _advice_on_spare(found):
         yield text
 

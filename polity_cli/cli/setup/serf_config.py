@@ -60,14 +60,14 @@ def _configuration(settings: Settings, for_agent: bool, no_tag: bool) -> Answer:
     if for_agent:
         direct = settings.direct or DirectSettings()
         if direct.enabled:
-            note = f"open TCP port {direct.port} between the voters, besides Serf's own port"
+            note = f"open TCP port {direct.port} between the voters, in addition to Serf's own port"
     else:
         note = "\n".join(_notes_for_hook(settings))
         config["event_handlers"] = event_handlers(settings)
     if obstacle:
-        note = f"{note}\nthis output has no tag. {obstacle}".lstrip()
+        note = f"{note}\nthe voter tag was left out of this output. {obstacle}".lstrip()
     elif for_agent and not no_tag:  # the setting may be in a file that this process cannot find or read
-        note = f"{note}\nif Serf has a tags_file, it does not start with this output: use --no-tag".lstrip()
+        note = f"{note}\nif Serf uses a tags_file, it will not start with this output: use --no-tag".lstrip()
     return Answer({}, json.dumps(config, indent=2), note=note)
 
 
@@ -79,10 +79,10 @@ def _notes_for_hook(settings: Settings) -> Iterator[str]:
         yield f"Serf's configuration has the RPC address {address}: run this command again with --rpc-addr"
     if settings.rpc_auth and not settings.rpc_auth_file:
         yield (
-            "the token in SERF_RPC_AUTH is not part of this output: set that variable for serf too, or "
-            "name a file that has the token with --rpc-auth-file"
+            "the token in SERF_RPC_AUTH is not part of this output: set that variable for Serf too, or save "
+            "the token in a file and use --rpc-auth-file"
         )
     elif serf.text("rpc_auth") and not settings.rpc_auth_file:
-        yield "Serf requires an RPC token: put it into a file, and name that file with --rpc-auth-file"
+        yield "Serf requires an RPC token: save it in a file, and pass that file with --rpc-auth-file"
     if obstacle := state_dir_obstacle(settings, serf.uid):
         yield obstacle

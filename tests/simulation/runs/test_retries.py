@@ -75,7 +75,7 @@ def test_an_attempt_that_is_cut_off_is_repeated_elsewhere(kind: Kind) -> None:
 
 def test_a_line_that_is_stopped_ends_at_once() -> None:
     simulation = night(Incident(10.0, "n0", Kind.STOP), codes=(7, 0), delay_s=30.0)
-    assert simulation.reports == {"n0": (143, "polity: interrupted; this node makes no further attempt")}
+    assert simulation.reports == {"n0": (143, "polity: interrupted; this node will not make another attempt")}
 
 
 def test_one_node_reports_that_the_node_of_the_last_attempt_has_died() -> None:
