@@ -31,7 +31,7 @@ class Health:
 
     async def answer(self, _: str) -> HttpResponse:
         if not self.is_voting:
-            return _response("the voter has not begun to answer: the agent waits for Serf")
+            return _response("the voter has not started yet: `polity agent` is waiting for the Serf agent")
         asked_s = monotonic()
         report = self._board.node_report(_FRESH_S)
         while report.is_stale:  # until the inspection has ended, or the disk counts as hung

@@ -42,8 +42,8 @@ class Hosts:
             name = _normal(re.sub(r":\d*$", "", value.decode("latin-1").strip()))
             if not self._allows(name):
                 reason = (
-                    f"the host name {name[:255]!a} is not known here. If it is yours, add it to `hosts` in "
-                    "the table [http] of polity.toml; or use the node's address"
+                    f"the host name {name[:255]!a} is not allowed. If it is yours, add it to `hosts` in the "
+                    "[http] section of polity.toml, or use the node's IP address"
                 )
                 logger.warning("refused %s: %s", route, reason, extra=occurrence(next(self._refusals)))
                 raise BadRequest(403, reason)

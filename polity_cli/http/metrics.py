@@ -113,7 +113,7 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
     has_quorum = has_roles or bool(electorate and electorate["has_quorum"])  # listing many roles may time out
     if has_roles and any(row["kind"] == "no_writes" for row in status["work"]["problems"]):
         has_quorum = False
-    yield _gauge("has_quorum", "Whether a quorum of the voters answers this node.", has_quorum)
+    yield _gauge("has_quorum", "Whether this node can reach a quorum of the voters.", has_quorum)
     if electorate is not None:
         yield from _voters(electorate)
     if has_roles:
@@ -141,7 +141,7 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
         failures.add_metric([job["role"]], job["failures"])
     yield from (success, failures)
     for key, label in (("drained", "node"), ("paused", "role"), ("pinned", "role")):
-        text = f"Since when a {label} is {key}; 0 if that is not known."
+        text = f"When a {label} was {key}; 0 if unknown."
         since = _gauge(f"{label}_{key}_timestamp_seconds", text, labels=(label, "reason"))
         for row in work[key][:_MAX_ROLES]:
             since.add_metric([row["name"], row["reason"]], _timestamp(row["since"]) if row["since"] else 0)
@@ -149,7 +149,7 @@ def _work(work: dict[str, Any]) -> Iterator[Metric]:
 
 
 def _mirrors(services: list[dict[str, Any]]) -> Metric:
-    text = "1 if both copies of a mirrored disk are current; else the progress of its resync."
+    text = "1 if both replicas of a mirrored disk are in sync; otherwise the progress of the resync."
     synced = _gauge("mirror_synced_ratio", text, labels=("role",))
     for service in services:
         if mirror := service.get("mirror"):
@@ -158,9 +158,13 @@ def _mirrors(services: list[dict[str, Any]]) -> Metric:
 
 
 def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
-    yield _gauge("quorum_voters", "Votes in a quorum.", electorate["quorum"])
-    yield _gauge("voters_may_fail", "Answering voters that may still fail.", electorate["may_fail"])
-    up = _gauge("voter_up", "Whether a voter answers.", labels=("voter",))
+    yield _gauge("quorum_voters", "Number of votes needed for a quorum.", electorate["quorum"])
+    yield _gauge(
+        "voters_may_fail",
+        "Number of additional voter failures that the cluster can tolerate.",
+        electorate["may_fail"],
+    )
+    up = _gauge("voter_up", "Whether a voter is responding.", labels=("voter",))
     states = dict.fromkeys(("answers", "silent", "rolled_back"), 0)
     answers: dict[str, bool] = {}  # a node has two voters while a new ledger replaces a lost one
     for voter in electorate["voters"]:
@@ -172,7 +176,7 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
         up.add_metric([node], is_up)
     yield up
     writes = _gauge(
-        "voter_can_write", "Whether a voter can write, if its node reports that.", labels=("voter",)
+        "voter_can_write", "Whether a voter can write to disk, if its node reports this.", labels=("voter",)
     )
     for node, can_write in {
         row["node"]: row["can_write"] for row in electorate["voters"] if row["enrolled"]
@@ -197,7 +201,9 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
         terms.add_metric([row["role"], row["holder"] or ""], row["term"])
     yield terms
 
-    changed = _gauge("role_changed_timestamp_seconds", "When a role last changed hands.", labels=("role",))
+    changed = _gauge(
+        "role_changed_timestamp_seconds", "When the holder of a role last changed.", labels=("role",)
+    )
     for row in [row for row in roles if row["since"]][:_MAX_ROLES]:
         changed.add_metric([row["role"]], _timestamp(row["since"]))
     yield changed
@@ -207,13 +213,19 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
         gone.add_metric([row["role"], row["holder"]], 1)
     yield gone
 
-    idle = _gauge("role_idle", "Held roles of `polity run` where no run works.", labels=("role", "holder"))
+    idle = _gauge(
+        "role_idle",
+        "Roles of `polity run` that have a holder but no running process.",
+        labels=("role", "holder"),
+    )
     for row in [row for row in roles if row["idle"]][:_MAX_ROLES]:
         idle.add_metric([row["role"], row["holder"]], 1)
     yield idle
 
     waiters = _gauge(
-        "role_waiter_position", "The position of a node that stands by, from 1.", labels=("role", "waiter")
+        "role_waiter_position",
+        "The position of a standby in the queue, starting at 1.",
+        labels=("role", "waiter"),
     )
     places = [(row["role"], *place) for row in roles for place in enumerate(row["waiting"] or (), start=1)]
     for role, position, node in places[:_MAX_ROLES]:

@@ -15,8 +15,10 @@ from polity_cli.http.unknown_names import UnknownNames
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
 
-NOT_STARTED = "the agent has not begun to answer: it waits for Serf or its ledger"
-_TOO_MANY = "this node knows no such role, and clients ask for too many unknown names"
+NOT_STARTED = "`polity agent` is still starting: it is waiting for the Serf agent or its ledger"
+_TOO_MANY = (
+    "this node does not know the role, and has received too many requests for unknown roles to look it up"
+)
 _WAIT_S = 2 * TIMEOUT_S
 """How long a client waits for a read, which may be queued behind the reads of other roles."""
 _SEND_MARGIN_S = 0.1
@@ -59,7 +61,9 @@ class RoleRoute:
             self._request(role)
 
         if reading is None:
-            return _cannot_tell(role, self._reader.voters.quorum.problem or "the voters answer too late")
+            return _cannot_tell(
+                role, self._reader.voters.quorum.problem or "the voters did not respond in time"
+            )
         return self._report(role, reading)
 
     def on_announcement(self, role: str, tenure: Tenure) -> None:
@@ -92,14 +96,14 @@ class RoleRoute:
         elif tenure.holder != self._view.node:
             error = f"{tenure.holder} holds it"
         else:
-            error = f"{tenure.holder} has won it a moment ago, and waits until no other node can answer 200"
+            error = f"{tenure.holder} has just acquired it, and is waiting until no other node can return 200"
         term, since = self._reader.dates.get(role, (tenure.term, None))
         since = since if term == tenure.term else None
         return _response(200 if is_held else 503, role, tenure.holder, tenure.term, since, error)
 
 
 def _cannot_tell(role: str, why: str) -> HttpResponse:
-    return _response(503, role, None, None, None, f"cannot tell who holds {role}: {why}")
+    return _response(503, role, None, None, None, f"cannot determine who holds {role}: {why}")
 
 
 def _response(

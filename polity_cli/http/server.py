@@ -98,7 +98,7 @@ class Server:
                 listener = listen_tcp(*self._address, _BACKLOG)
             except OSError as error:
                 logger.warning(
-                    "cannot answer HTTP at %s, trying again: %s",
+                    "cannot listen for HTTP at %s, trying again: %s",
                     format_address(*self._address),
                     error.strerror or error,
                     extra=occurrence(failures),
@@ -166,7 +166,7 @@ class Server:
         method = "GET"
         try:
             if len(head) > _MAX_HEAD_BYTES:
-                raise BadRequest(431, f"the head of a request may have {_MAX_HEAD_BYTES} bytes")
+                raise BadRequest(431, f"the request headers exceed {_MAX_HEAD_BYTES} bytes")
             request = _parse(head.partition(b"\n")[0])
             method = request.method.decode()
             route, name = self._find_route(request, head)
@@ -176,22 +176,22 @@ class Server:
             response = HttpResponse(error.status, body=f"{error}\n".encode())
         except Exception:  # noqa: BLE001 - a bug in a route is answered with 500
             logger.exception("cannot answer %r", head[:80], extra=occurrence(next(self._route_failures)))
-            response = HttpResponse(500, body=b"polity has failed; its log says why\n")
+            response = HttpResponse(500, body=b"internal error; see the log of `polity agent`\n")
         return _encode(response, method)
 
     def _find_route(self, request: h11.Request, head: bytes) -> tuple[Route, str]:
         """Return the route for a request, and the route's argument. Raises BadRequest."""
         method = request.method.decode()
         if method not in _METHODS:
-            raise BadRequest(405, f"{method} is not possible: this only answers {', '.join(_METHODS)}")
+            raise BadRequest(405, f"{method} is not allowed; use one of {', '.join(_METHODS)}")
         first, slash, rest = _path(request.target.decode())[1:].partition("/")
         try:
             name = unquote(rest, errors="strict")
         except UnicodeDecodeError:
-            raise BadRequest(400, "the path is not in UTF-8") from None
+            raise BadRequest(400, "the path is not valid UTF-8") from None
         route = self._routes.get(f"/{first}{slash}")
         if route is None:
-            raise BadRequest(404, "there is nothing here")
+            raise BadRequest(404, "not found")
         self._check(f"/{first}{slash}", head)
         return route, name
 
@@ -224,7 +224,7 @@ def _parse(request_line: bytes) -> h11.Request:
         with suppress(h11.RemoteProtocolError):
             if isinstance(request := http.next_event(), h11.Request):
                 return request
-    raise BadRequest(400, "the first line is not that of an HTTP/1.1 request")
+    raise BadRequest(400, "invalid HTTP/1.1 request line")
 
 
 def _path(target: str) -> str:
@@ -233,7 +233,7 @@ def _path(target: str) -> str:
         try:
             return urlsplit(target).path
         except ValueError:
-            raise BadRequest(400, "the address is not valid") from None
+            raise BadRequest(400, "invalid URL") from None
     return target.partition("?")[0]
 
 

@@ -29,7 +29,7 @@ from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
 
 REJOIN_S = 45.0
 """A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
-_WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows how far the service is"
+_WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows the progress"
 
 
 class TargetStartup:
@@ -82,7 +82,10 @@ class TargetStartup:
         node = self.tenure.holder
         if node in self.reporting or self.tenure.is_paused:
             return ""
-        return f"{node} has started {self.seat}, but sends no report, so nobody has seen the service up"
+        return (
+            f"{node} has started {self.seat} but sends no status report, so polity cannot confirm that the "
+            "service is up"
+        )
 
     def look(self, session: Session) -> Obstacle | None:
         """Return an obstacle unless the service has stayed up, or is paused. Raises PolityError."""
@@ -207,7 +210,7 @@ class MoveBack:
             return None
         if tenure.holder in self._failed_on and not arrival.is_up:
             self._fetch(session, tenure)  # a node that has failed may take minutes to fail again
-        return Obstacle(f"{self._seat} has not come up elsewhere, and returns to {self._node}")
+        return Obstacle(f"{self._seat} did not come up on another node, and is moving back to {self._node}")
 
     def _fetch(self, session: Session, tenure: Tenure) -> None:
         """Transfer the service to its former node, if a run stands by there."""
@@ -247,6 +250,6 @@ def wait_until_up(patience: RetryLoop, arrival: TargetStartup, node: str, previo
     with suppress(StillWorking):
         patience.until(back.look)
     raise StillWorking(
-        f"{arrival.seat} has not come up on {node}: {why}. {back.outcome}",
-        hint="`polity status` shows what to correct",
+        f"{arrival.seat} did not come up on {node}: {why}. {back.outcome}",
+        hint="run `polity status` to see what needs fixing",
     )

@@ -67,11 +67,11 @@ class StandbyConfirmation:
     def obstacle(self) -> str:
         """Why none is ready, as the end of a sentence about the role."""
         if self.nodes:
-            return f"stays until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
+            return f"cannot move until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
         lack = f"has no standby on {self._only}" if self._only else "has no other standby"
         if not self._unfit:
             return lack
-        causes = [f"{node} is unfit, because {why}" for node, why in self._unfit.items()]
+        causes = [f"{node} is not eligible, because {why}" for node, why in self._unfit.items()]
         return f"{lack} ({'; '.join(causes[:_WATCHED])})"
 
     def _is_renewed(self, session: Session, role: str, place: Place) -> bool:

@@ -118,7 +118,7 @@ class LeavingCommands:
         self._services.fail(role, f"no standby has started {role}")
 
     def _leaving(self, role: str) -> Obstacle:
-        return Obstacle(f"{role} is leaving {self._node}", hint=WAIT_LONGER)
+        return Obstacle(f"{role} is moving off {self._node}", hint=WAIT_LONGER)
 
 
 def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:

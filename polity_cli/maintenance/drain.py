@@ -102,8 +102,8 @@ class Drain:
                 self.node,
                 NOT_DRAINED,
                 Hint(
-                    ". --force moves the work all the same",
-                    for_library=". force=True moves the work all the same",
+                    ". Use --force to move its services anyway",
+                    for_library=". Use force=True to move its services anyway",
                 ),
             )
 
@@ -130,5 +130,7 @@ def _node_named(session: Session, typed: str, known: Collection[str]) -> str:
     node = known_as(typed, known)
     if node not in known:
         members = sorted(member.name for member in session.members())
-        raise BadInput(f"no node is called {typed}", hint=f"Serf knows {', '.join(members)}")
+        raise BadInput(
+            f"there is no node named {typed}", hint=f"the nodes in the Serf cluster are {', '.join(members)}"
+        )
     return node

@@ -36,8 +36,8 @@ from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 
 _MOVE_ELECTED = Hint(
-    "give each role to another node with `polity transfer`, or empty them with --force",
-    for_library="give each role to another node with `polity transfer`, or empty them with force=True",
+    "move each role to another node with `polity transfer`, or release them all with --force",
+    for_library="move each role to another node with `polity transfer`, or release them all with force=True",
 )
 
 
@@ -94,7 +94,10 @@ class Evacuation:
     def _note_held(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
         if self._node not in drained_in(tenures):
-            raise StillWorking(f"{self._node} was undrained meanwhile", hint="`polity status` shows its work")
+            raise StillWorking(
+                f"{self._node} was undrained before the drain finished",
+                hint="`polity status` shows what is running there",
+            )
         check_no_pin_on(session, self._node, tenures)
         held = {
             role: tenure
@@ -134,21 +137,21 @@ class Evacuation:
             kind = _kind_of(role, uses)
             if not (self._orders.force or _is_of_run(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
-                    waits.append(f"{role} still runs")
+                    waits.append(f"{role} is still running")
                 else:
                     elected.append(role)
             elif why := self._move(session, role, kind, tenures):
                 waits.append(f"{role} {why}")
             else:
-                return Obstacle(f"{role} is leaving {self._node}")
+                return Obstacle(f"{role} is moving off {self._node}")
         if not waits:
             return self._refuse_elected(session, elected)
         return Obstacle(
             f"{self._node} is drained, but {'; '.join(waits)}",
             hint=WAIT_LONGER
             + Hint(
-                ", or start a standby. --force stops what still runs",
-                for_library=", or start a standby. force=True stops what still runs",
+                ", or start a standby. --force stops whatever is still running",
+                for_library=", or start a standby. force=True stops whatever is still running",
             ),
         )
 
@@ -158,7 +161,9 @@ class Evacuation:
         if obstacle or self._services.failure:
             return obstacle
         raise StillWorking(
-            f"{self._node} is drained, but holds {', '.join(elected)} without a run", hint=_MOVE_ELECTED
+            f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
+            f"{', '.join(elected)}",
+            hint=_MOVE_ELECTED,
         )
 
     def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
@@ -172,15 +177,15 @@ class Evacuation:
                 self._warn(self._ruling(read_view(session, [role], registers=tenures), role))
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
-            return f"still runs for the slot {tenure.slot}"
+            return f"is still running for the slot {tenure.slot}"
         if kind is Kind.JOB:
-            return "still runs"
+            return "is still running"
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         result = self._ruling(view, role)
         for objection in result.waits:
             if objection.concern is Concern.JOB_RUNNING:
                 return f"is needed by the job {objection.detail}"
-            return f"stays, because {objection.text}"
+            return f"cannot move, because {objection.text}"
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
         if not confirmation.is_one_ready(session, view):
             return confirmation.obstacle
@@ -219,7 +224,7 @@ class Evacuation:
             self._departures.under_way[role] = ReleasedRole(tenure.term, start_by)
         decided(session, Purpose.RECALL, role, outcome)
         if outcome.verdict is not Verdict.RECALLED:
-            return "is changing hands"
+            return "is moving between nodes"
         self.moved.append(role)
         return ""
 
@@ -239,7 +244,9 @@ def check_none_elected(
             elected.append(role)
     if elected:
         raise StillWorking(
-            f"{node} {NOT_DRAINED}: it holds {', '.join(elected)} without a run", hint=_MOVE_ELECTED
+            f"{node} {NOT_DRAINED}: it holds elected roles, which do not move automatically: "
+            f"{', '.join(elected)}",
+            hint=_MOVE_ELECTED,
         )
 
 

@@ -15,12 +15,12 @@ from polity_cli.wire.report import LONGEST_START_S, WorkReport
 _NOTES = {
     Concern.PINNED: "it is pinned",
     Concern.BLOCKED: "it is blocked",
-    Concern.JOB_RUNNING: "the job {detail} runs with it",
+    Concern.JOB_RUNNING: "its job {detail} is running",
     Concern.TARGET_DRAINED: "{detail}",
     Concern.TARGET_ABSENT: "{detail}",
-    Concern.TARGET_UNFIT: "it is unfit, because {detail}",
-    Concern.TARGET_SUSPECT: "it is unfit, because {detail}",
-    Concern.TARGET_LACKS_JOB: "it lacks the job {detail}",
+    Concern.TARGET_UNFIT: "it is not eligible, because {detail}",
+    Concern.TARGET_SUSPECT: "it is not eligible, because {detail}",
+    Concern.TARGET_LACKS_JOB: "it does not have the job {detail}",
 }
 
 
@@ -110,9 +110,9 @@ class Layout:
         if node not in self.view.alive:
             return "that node is down"
         if node in self.view.drained:
-            return "that node is drained, and `polity drain` moves its work"
+            return "that node is drained; use `polity drain` to move its services"
         if not self.view.tenure(seat).is_leased:
-            return "that node holds it without a run"
+            return "that node holds the role, but is not running the service"
         found = progress(self.view, seat)
         if node in self.view.reports and not (found.is_up or _is_starting(found)):
             return "it is not up"
@@ -124,13 +124,15 @@ class Layout:
         if not homes:
             return None
         if len(homes) > 1:
-            self.notes[role] = f"has no home: the nodes differ in --prefer ({', '.join(homes)})"
+            self.notes[role] = (
+                f"has no preferred node, because the nodes disagree on --prefer ({', '.join(homes)})"
+            )
             return None
         (home,) = homes
         if home in holders or home in standbys:
             return home
-        why = self._why_unable(role, home) or "it does not stand by"
-        self.notes[role] = f"cannot go home to {home}: {why}"
+        why = self._why_unable(role, home) or "it is not a standby"
+        self.notes[role] = f"cannot move to its preferred node {home}: {why}"
         return None
 
     def _homes(self, role: str) -> list[str]:
@@ -146,7 +148,11 @@ class Layout:
         worst = min((self._priority(role, node) for node in others), default=-1)
         targets = frozenset(node for node, priority in standbys.items() if priority <= worst or node == home)
         if others and not targets:
-            why = "its standbys have a higher `priority`" if standbys else "it has no fit standby"
+            why = (
+                "its standbys are less preferred (they have a higher `priority` value)"
+                if standbys
+                else "it has no eligible standby"
+            )
             self.notes.setdefault(role, f"stays on {', '.join(sorted(others))}: {why}")
         return targets
 

@@ -36,7 +36,10 @@ class Failure(NamedTuple):
 
 def way_back(node: str) -> str:
     """Return the hint for a drain that stays in force although a service is not up."""
-    return f"If the maintenance of {node} can wait, `polity undrain {shell_word(node)}` lets the role return"
+    return (
+        f"If the maintenance of {node} can wait, run `polity undrain {shell_word(node)}` so that the "
+        "service can move back"
+    )
 
 
 class MovedServices:
@@ -87,7 +90,7 @@ class MovedServices:
             if obstacle is None:
                 continue
             if arrival.failure:
-                self.fail(seat, f"{seat} has not come up elsewhere: {arrival.failure}")
+                self.fail(seat, f"{seat} did not come up on another node: {arrival.failure}")
                 return None
             if is_last or not arrival.is_up:
                 text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"

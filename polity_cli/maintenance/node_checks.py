@@ -35,8 +35,8 @@ def check_dispensable(session: Session, node: str, state: str, more_hint: str = 
     others = {voter.voter for voter in electorate.voters if voter.node != node}
     if not (electorate.is_joint or electorate.is_quorum(others)):
         raise StillWorking(
-            f"{node} {state}: no quorum is possible without it",
-            hint="add voters first, so that the others are a quorum without this node" + more_hint,
+            f"{node} {state}: the cluster would lose its quorum without it",
+            hint="add more voters first, so that the others can form a quorum without this node" + more_hint,
         )
 
 
@@ -96,7 +96,7 @@ class NodeChecks:
         present = [voter for voter in others if voter.counts and voter.node not in drained]
         if roll_call.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None
-        causes = ["the other voters are too few for a quorum"]
+        causes = ["too few other voters are available for a quorum"]
         causes += [_absence(voter, drained) for voter in others if voter not in present]
         return Obstacle(
             f"{self._node} {state}: {', '.join(causes)}",
@@ -120,7 +120,7 @@ class NodeChecks:
                 if why := self._move_of(session, view, role, seat):
                     self._was_counted_on = True
                     return Obstacle(
-                        f"{self._node} {NOT_DRAINED}: it stands by for {role}, which {why}",
+                        f"{self._node} {NOT_DRAINED}: it is needed as a standby for {role}, which {why}",
                         hint=f"wait until {role} runs again; `polity status` shows what it is waiting for",
                     )
         return None
@@ -136,7 +136,7 @@ class NodeChecks:
         if role not in self._stood_by or not self._stood_by[role].left_s():
             return ""
         if tenure.holder in drained or (tenure.is_leased and tenure.holder not in view.alive):
-            return f"is leaving {tenure.holder}"
+            return f"is moving off {tenure.holder}"
         return "has no holder" if are_moves_expected and tenure.is_vacant else ""
 
     def _is_just_won(self, session: Session, seat: str, tenure: Tenure) -> bool:
@@ -153,7 +153,7 @@ class NodeChecks:
             for objection in ruling(Operation.DRAIN, objections(view, work.role)).waits:
                 if objection.concern is Concern.ONLY_COPY and objection.node == self._node:
                     return Obstacle(
-                        f"{self._node} {state}: it has the only current copy of the disk of {work.role}",
+                        f"{self._node} {state}: it has the only up-to-date copy of the disk of {work.role}",
                         hint="wait until the other replica is in sync; `polity status` shows the progress",
                     )
         return None
@@ -170,7 +170,8 @@ class NodeChecks:
                     continue  # the work may still be here, for which the evacuation has the better words
                 if state := _why_not_up(node, work, fit_here[work.role], view.registers):
                     return Obstacle(
-                        f"{self._node} {NOT_DRAINED}: it stands by for {work.role}, which {state} on {node}",
+                        f"{self._node} {NOT_DRAINED}: it is needed as a standby for {work.role}, which "
+                        f"{state} on {node}",
                         hint=f"wait until {work.role} is up; `polity status` shows what it is waiting for",
                     )
         return None
@@ -195,7 +196,7 @@ def _has_no_flaw(work: WorkReport) -> bool:
 def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
     """Return why `work` on `node` may yet need the standby `here`, as a phrase about the service; or ""."""
     if work.without_mount:
-        return "runs without its mount"
+        return "is running without its mount"
     if work.is_down:
         return "is stopped"
     if progress_of_report(node, work).state in (ProgressState.STARTING, ProgressState.UP):

@@ -33,8 +33,8 @@ class Obstacle(NamedTuple):
 
 def blocked(seat: str, node: str) -> Obstacle:
     return Obstacle(
-        f"the work of {seat} may still be on {node}",
-        hint=WAIT_LONGER + ". `polity status` shows what is left there",
+        f"{seat} may still be running on {node}",
+        hint=WAIT_LONGER + ". `polity status` shows what has not stopped yet",
     )
 
 
@@ -98,8 +98,8 @@ class RetryLoop:
         if not self._has_begun:
             raise failure
         raise OutcomeUnknown(
-            f"it is not known how much of the operation was done: {failure}",
-            hint="`polity status` shows that once a quorum answers; repeating this is safe",
+            f"the operation may be only partly complete: {failure}",
+            hint="check `polity status` once the quorum is back; it is safe to repeat the operation",
         ) from failure
 
     def _pause(self, obstacle: Obstacle, tries: int, try_s: float) -> None:
@@ -110,7 +110,7 @@ class RetryLoop:
             raise ElectionAborted(
                 f"interrupted; {obstacle.text}",
                 may_take_effect=True,
-                hint="what was already done is not undone; `polity status` shows the current state",
+                hint="completed steps were not undone; `polity status` shows the current state",
             )
 
 

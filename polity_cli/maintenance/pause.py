@@ -69,7 +69,10 @@ class Pause:
 
     def _prepare(self, session: Session) -> None:
         if any(node.name == PAUSED for node in session.members()):
-            raise BadInput(f"a node is called {PAUSED}, like the holder of a pause", hint="rename that node")
+            raise BadInput(
+                f"a node is named {PAUSED}, which is reserved for marking paused roles",
+                hint="rename that node",
+            )
         self.role, outcome = session.who_is_meant(self.role, deadline=soon())
         if answered(self.role, outcome, session.electorate()).is_unused and not self._force:
             error = never_held(self.role)
@@ -123,9 +126,9 @@ class Pause:
             elif not self._force:
                 slot = f" for the slot {held.slot}" if has_slot else ""
                 return Obstacle(
-                    f"{seat} is not paused: {held.holder} still runs it{slot}",
+                    f"{seat} is not paused: it is still running on {held.holder}{slot}",
                     hint=WAIT_LONGER
-                    + Hint(". --force stops the work", for_library=". force=True stops the work"),
+                    + Hint(", or stop it now with --force", for_library=", or stop it now with force=True"),
                 )
         outcome = session.transfer(
             seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
@@ -134,7 +137,7 @@ class Pause:
 
     def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
         if not tenure.is_paused:
-            return Obstacle(f"{seat} is not paused: it is changing hands", hint=WAIT_LONGER)
+            return Obstacle(f"{seat} is not paused: it is moving between nodes", hint=WAIT_LONGER)
         self.paused[seat] = tenure
         return None
 
@@ -147,7 +150,10 @@ class Pause:
         if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
             if self._is_stopped_under_pin(session):
                 return None
-            raise StillWorking(f"{self.role} was resumed meanwhile", hint="`polity status` shows its work")
+            raise StillWorking(
+                f"{self.role} was resumed before the pause finished",
+                hint="`polity status` shows where it is running",
+            )
         return None
 
     def _is_stopped_under_pin(self, session: Session) -> bool:
@@ -194,7 +200,7 @@ def _has_given_way_to_pin(session: Session, role: str, deadline: Deadline) -> bo
 def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
     if _has_given_way_to_pin(session, role, deadline):
         raise Pinned(
-            f"{role} was pinned during its pause, so somebody may be at work on its disk",
+            f"{role} was pinned while it was paused, so someone may be working on its disk",
             hint=f"once that maintenance is over, run `{unpin_words(role)}`, and then try again",
         )
 

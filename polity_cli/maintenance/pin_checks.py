@@ -73,6 +73,6 @@ def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadlin
             if is_back:
                 raise pins.refusal(seat, pins.pin_in(session, seat, lock, deadline) or pins.Pin(node))
     raise OutcomeUnknown(
-        f"{seat} was pinned at the same moment, and it is not known yet whether {node} keeps it",
+        f"{seat} was pinned at the same moment, so it may or may not stay on {node}",
         hint="`polity status` shows where it runs",
     )

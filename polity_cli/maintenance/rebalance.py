@@ -151,7 +151,7 @@ class Rebalance:
         decided(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
             self._transfer = None
-            return Obstacle(f"{seat} is changing hands", hint=_WAIT_OR_REPEAT)
+            return Obstacle(f"{seat} is moving between nodes", hint=_WAIT_OR_REPEAT)
         self._plan.remove(move)
         return None
 

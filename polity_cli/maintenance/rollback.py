@@ -24,7 +24,7 @@ def roll_back(patience: RetryLoop, node: str, mark_term: int, failure: Failure) 
         patience.until(back.look)
     raise StillWorking(
         f"{node} is not drained, because {failure.text}. {back.outcome}",
-        hint="`polity status` shows what to correct on the standbys; then drain again",
+        hint="run `polity status` to see what to fix on the standbys, and then drain again",
     )
 
 

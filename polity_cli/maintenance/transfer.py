@@ -192,7 +192,7 @@ def _resolve_doubts(
     if target.is_waiting:
         return others  # It is normal for a node that votes by a hook to send no report.
     if target.state is Eligibility.NOT_QUEUED and may_wait_unseen(session, view, seat, to, deadline):
-        text = f"no run is known to stand by for {seat} on {to}; `polity status` shows whether it starts"
+        text = f"{to} may not be a standby for {seat}; check with `polity status` that it starts there"
         return [Objection(Concern.TARGET_UNKNOWN, to, text), *others]
     return found
 

@@ -50,7 +50,7 @@ def outcome_of(incident: Incident, work: Work) -> str:
     """Say how the work stands after an error. A pause or `polity forget` ends a problem too."""
     role = incident.role
     if incident.kind in _OF_A_BLIND_VOTER:
-        return f"a quorum answers. {work.headline}"
+        return f"the quorum is restored. {work.headline}"
     if not role or incident.level != Level.ERROR:
         return ""
     row = find_row(work, role)

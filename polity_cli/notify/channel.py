@@ -63,7 +63,7 @@ class Channel:
                 self._post_message(url, message)
                 return
             except _MayBeTooLong as refusal:
-                logger.info("notify: %s to a message, so a shorter one follows", refusal)
+                logger.info("notify: %s; retrying with a shorter message", refusal)
         self._post_message(url, versions[-1])
 
     def _post_message(self, url: str, message: Message) -> None:
@@ -110,9 +110,9 @@ class Channel:
             raise DeliveryFailed(f"cannot reach the receiver: {_reason(error)}") from None
         if 200 <= code < 300:
             return
-        why = f"the receiver answers {code}"
+        why = f"the receiver returned HTTP {code}"
         if 300 <= code < 400:
-            why += ", and polity follows no redirection"
+            why += ", and polity does not follow redirects"
         failure = _MayBeTooLong if code in _MAY_MEAN_TOO_LONG else DeliveryFailed
         raise failure(why, retry_after_s(pause, time()))
 
@@ -154,11 +154,11 @@ def _reason(error: object) -> str:
         case ssl.SSLCertVerificationError():
             return "its certificate has expired, is for another name, or is not trusted (see ca-certificates)"
         case ssl.SSLError():
-            return "the TLS handshake has failed"
+            return "the TLS handshake failed"
         case TimeoutError():
             return "no answer within timeout_s"
         case OSError(strerror=str(text)):
             return text
         case HTTPException():
-            return "its answer is not HTTP"
+            return "its response is not valid HTTP"
     return "its host name is invalid, or the proxy refuses it"

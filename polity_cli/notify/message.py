@@ -164,7 +164,7 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
         return [f"{head} {incident.text}", aftermath, span]
     if incident.outcome:
         return [f"{head} {incident.outcome}", f"The problem was: {incident.text}", span]
-    return [f"{head} this has ended: {incident.text}", span]
+    return [f"{head} resolved: {incident.text}", span]
 
 
 def _time(at: int) -> str:

@@ -56,8 +56,9 @@ class OutageDetector:
             id=f"{IncidentKind.OUTAGE} {self._node} {self._boot}",
             subject=str(IncidentKind.OUTAGE),
             kind=str(IncidentKind.OUTAGE),
-            text=f"the whole cluster was down, and is back after the boot of {few(fresh)}",
-            hint="`journalctl --list-boots` there shows for how long, and `polity status` how the jobs stand",
+            text=f"the whole cluster was down, and has recovered now that {few(fresh)} booted",
+            hint="run `journalctl --list-boots` there to see for how long, and `polity status` to check for "
+            "missed jobs",
             began_at=now.at,
             ended_at=max(1, now.at),
         )

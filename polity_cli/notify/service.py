@@ -93,7 +93,7 @@ class NotifyService:
         if self._is_resting:
             return ""
         if self._is_stuck():
-            return "that part of its agent hangs or fails"
+            return "the notification thread of `polity agent` is stuck or keeps failing"
         return self._notifier.error
 
     def _is_stuck(self) -> bool:
@@ -131,7 +131,9 @@ class NotifyService:
             self._last_round_s = monotonic()
         except Exception:  # noqa: BLE001 - if the next rounds fail too, `error` shows that
             self._bugs += 1
-            logger.exception("notify: a round has failed", extra=occurrence(self._bugs))
+            logger.exception(
+                "notify: unexpected error while checking for problems", extra=occurrence(self._bugs)
+            )
 
     def _finish(self) -> None:
         """Wait for the threads, and save the journal with the result of the last delivery."""
@@ -202,7 +204,7 @@ class NotifyService:
                 result = run_in_thread("notify send", lambda: self._channel.send(*versions))
                 self._delivery = _Delivery(result, batch, monotonic())
             else:
-                logger.debug("notify: sends nothing, because another voter sends or has sent the message")
+                logger.debug("notify: not sending, because another voter is sending or has sent the message")
         except Exception as error:  # noqa: BLE001 - a state that keeps saying "sending" would silence all nodes
             self._fail(error)
         if self._delivery is not None:
@@ -242,7 +244,8 @@ class NotifyService:
         pause_s = backoff_s(self._failures, 1.0, inf) if self._settings.exec else error.pause_s
         self._notifier.failed(str(error), pause_s, monotonic())
         logger.warning(
-            "notify: a message is not delivered yet, and will be tried again: %s. See `polity notify test`",
+            "notify: could not deliver a message, and will retry: %s. To check the settings, run `polity "
+            "notify test`",
             error,
             extra=occurrence(self._failures),
         )
@@ -256,7 +259,7 @@ class NotifyService:
         except DeliveryFailed as error:
             self._failed_heartbeats += 1
             logger.warning(
-                "notify: the heartbeat has failed: %s", error, extra=occurrence(self._failed_heartbeats)
+                "notify: the heartbeat request failed: %s", error, extra=occurrence(self._failed_heartbeats)
             )
 
     def _restore(self) -> None:

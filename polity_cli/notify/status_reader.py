@@ -47,12 +47,16 @@ class StatusReader:
         reading = self._reading
         if not reading.done():
             is_hung = monotonic() >= self._began_s + _HUNG_S
-            return self._no_status("the read hangs, perhaps with the disk") if is_hung else None
+            return (
+                self._no_status("reading the status timed out, possibly because the disk is not responding")
+                if is_hung
+                else None
+            )
         self._reading = None
         if (bug := reading.exception()) is not None:
             self._bugs += 1
             logger.error("notify: cannot read the status", exc_info=bug, extra=occurrence(self._bugs))
-            return self._no_status("the agent's log has the error")
+            return self._no_status("an unexpected error occurred; see `journalctl -u polity`")
         return reading.result()
 
     def _read(self) -> StatusSnapshot | None:
@@ -84,14 +88,16 @@ class StatusReader:
         )
 
     def _no_quorum(self, error: NoQuorum) -> StatusSnapshot:
-        text = f"{self._node} reaches no quorum: {error.lack or error}"
-        hint = "work stops without a quorum. `polity voters` shows which voters to bring back"
+        text = f"{self._node} cannot reach a quorum: {error.lack or error}"
+        hint = (
+            "services and jobs stop without a quorum. Run `polity voters` to see which voters to bring back"
+        )
         return StatusSnapshot(
             obstacle=Problem(Level.ERROR, IncidentKind.NO_QUORUM, None, text, hint, self._node)
         )
 
     def _no_status(self, why: str) -> StatusSnapshot:
-        text = f"{self._node} cannot tell whether the work is being done: {why}"
+        text = f"{self._node} cannot check whether services and jobs are running: {why}"
         hint = f"run `polity doctor` on {self._node}"
         return StatusSnapshot(
             obstacle=Problem(Level.ERROR, IncidentKind.NO_STATUS, None, text, hint, self._node)

@@ -170,7 +170,7 @@ class Tracker:
                 continue
             counts[incident.subject] += 1
             if counts[incident.subject] == _MOST_TAKE_OVERS:
-                hint = "While the role keeps moving this often, its take-overs are not reported"
+                hint = "Further failovers will not be reported while the role keeps moving this often"
                 incident = incident._replace(hint=f"{incident.hint}. {hint}")
             if self._ends_an_error(move, journal) or counts[incident.subject] > _MOST_TAKE_OVERS:
                 incident = incident._replace(told=DeliveryStage.ALL)
@@ -220,7 +220,7 @@ def _calm_s(incident: Incident, journal: Journal) -> float:
 def _incident_of(move: TakeOver, now: Moment) -> Incident:
     if move.holder != move.previous:
         kind = IncidentKind.TAKE_OVER
-        text = f"{move.holder} has taken {move.seat} over from {move.previous}: {move.reason}"
+        text = f"{move.seat} failed over from {move.previous} to {move.holder}: {move.reason}"
     else:
         kind = IncidentKind.OUTAGE
         why = WHY_LEFT_HELD if move.reason == LEFT_HELD else move.reason
@@ -233,7 +233,7 @@ def _incident_of(move: TakeOver, now: Moment) -> Incident:
         role=move.role,
         node=move.holder,
         text=text,
-        hint=f"`polity log {shell_word(move.seat)}` has the history",
+        hint=f"`polity log {shell_word(move.seat)}` shows the history",
         began_at=move.at,
         ended_at=max(1, now.at),
     )

@@ -27,13 +27,16 @@ def miss_by_service(
     service = _service_of(facts)
     if not service:
         return None
-    make_up = f"If the job has not started then, run `polity job run {shell_word(facts.role)}` on that node"
+    make_up = (
+        f"If the job still does not start, run `polity job run {shell_word(facts.role)}` on the service's "
+        "node"
+    )
     up = [(node, work) for node, work in _runs_of(service, reports) if progress_of_report(node, work).is_up]
     if not up and facts.view.tenure(service).is_paused:
         resume = f"when the maintenance is over, run `polity resume {shell_word(service)}`"
         return Miss(f"{service} is paused", f"{resume}. {make_up}")
     if not up:
-        return Miss(f"no node reports {service} as up", f"bring {service} up. {make_up}")
+        return Miss(f"no node reports {service} as up", f"get {service} running again. {make_up}")
 
     node, work = up[0]
     own = next((found for found in facts.reported if found.node == node), None)
@@ -43,12 +46,14 @@ def miss_by_service(
         return Miss(f"{where}, which does not have the job", hint)
     if own not in schedule.nodes:
         cause = f"{where}, which has the schedule '{own.work.line}' in {own.work.zone or 'its own time zone'}"
-        return Miss(cause, "use the same `polity job add` and time zone on all nodes")
+        return Miss(
+            cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
+        )
     if own.is_drained:
         return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {make_up}")
     if own.why_unfit:
         cause = f"{where}, which cannot run the job: {own.work.failure or own.why_unfit}"
-        return Miss(cause, f"see `polity doctor` on {node}. {make_up}")
+        return Miss(cause, f"run `polity doctor` on {node}. {make_up}")
     if work.phase_s < late_s:
         hint = f"unless the job starts now, run `polity job run {shell_word(facts.role)}` on {node}"
         return Miss(f"{service} was not yet up on {node} at that time", hint)
@@ -63,12 +68,12 @@ def judge_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iter
     role = facts.role
     nodes = {node for node, work in _runs_of(service, reports) if work.phase != Phase.ENDED}
     if not nodes and not facts.may_be_elsewhere:
-        text = f"{role} cannot run, because no node runs {service} or stands by for it"
+        text = f"{role} cannot run: it needs the service {service}, which has no active node and no standby"
         hint = f"start {service} again. If it was renamed, repeat `polity job add --with` with the new name"
         yield Problem(Level.WARNING, ProblemKind.APART, role, text, hint)
     with_job = {found.node for found in facts.reported if found.work.origin == Origin.TIMER}
     for node in sorted(nodes - with_job):
-        text = f"{node} does not have the job {role}, so it is missed whenever {service} is up there"
+        text = f"{node} does not have the job {role}, so the job will not run while {service} is on that node"
         yield Problem(
             Level.WARNING, ProblemKind.APART, role, text, f"run the same `polity job add` on {node}", node
         )

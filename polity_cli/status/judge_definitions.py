@@ -24,11 +24,11 @@ def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Prob
     differences = _differences(facts)
     if not differences:
         return list(problems)
-    texts = [f"nodes differ in {facts.role}: {'; '.join(differences)}"]
+    texts = [f"{facts.role} is configured differently on different nodes: {'; '.join(differences)}"]
     texts += [problem.text for problem in problems if problem.kind == ProblemKind.DIFFERS]
     hint = f"use the same {facts.command} on all nodes"
     if facts.origin in (Origin.TIE, Origin.TIMER):
-        hint += ". `polity export` shows the line that a node has"
+        hint += ". `polity export` shows a node's current definition"
     others = [problem for problem in problems if problem.kind != ProblemKind.DIFFERS]
     return [*others, Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, "; ".join(texts), hint)]
 

@@ -21,8 +21,8 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
 
 
 def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
-    why = "the lease of its run is over" if seat.idle == IdleCause.LEASE_OVER else "no run has started there"
-    hint = f"let another node have the role: `{recall_words(seat.name, seat.tenure)}`"
+    why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
+    hint = f"release the role with `{recall_words(seat.name, seat.tenure)}`"
     if not seat.gone:
         node = seat.tenure.holder
         start = f"start `polity run` on {node}"
@@ -30,12 +30,12 @@ def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
             start = how_to_start(facts, node)
         hint = f"{start}, or {hint}"
     return Problem(
-        level, ProblemKind.IDLE, facts.role, f"{_who_holds(seat)}, but no command runs: {why}", hint
+        level, ProblemKind.IDLE, facts.role, f"{_who_holds(seat)}; nothing is running, because {why}", hint
     )
 
 
 def _gone(role: str, seat: SeatFacts) -> Problem:
-    hint = f"if it is gone for good, `{recall_words(seat.name, seat.tenure)}` makes the role vacant"
+    hint = f"if that node will not come back, release the role with `{recall_words(seat.name, seat.tenure)}`"
     return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _who_holds(seat), hint)
 
 

@@ -111,7 +111,7 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
         return
     run = failures[0]
     where = f" on {run.node}" if run.node else ""
-    text = f"{facts.role}, in the slot {run.slot}{where}, {run.how_it_ended}"
+    text = f"{facts.role} (slot {run.slot}{where}) {run.how_it_ended}"
     if len(failures) > 1:
         text += f"; {len(failures)} attempts in a row have failed"
     kind = ProblemKind.FAILED if run.fate is SlotOutcome.ENDED else ProblemKind.CUT_OFF
@@ -125,7 +125,7 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
     if not facts.use:
         return see_output
     if failure != facts.seats[0].runs[0]:
-        return f"{see_output}. A new attempt is running, and its success clears this"
+        return f"{see_output}. A new attempt is running; this error clears if it succeeds"
     if is_added:
         return f"{see_output}. To repeat it, use `polity job run`"
     return f"{see_output}. Repeat it with `polity run --rerun`"
@@ -140,15 +140,15 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
     if not any(found.work.children_ended_in == run.recorded for found in facts.reported):
         return
     text = (
-        f"{facts.role}, in the slot {run.slot} on {run.node}, left processes behind that polity had to end, "
-        "so its work may be incomplete"
+        f"{facts.role} (slot {run.slot} on {run.node}) left background processes that polity had to stop, "
+        "so the job may be incomplete"
     )
     hint = (
-        f"in the job's {facts.command}, raise --linger and any --max-runtime, "
-        "or set --linger 0 if they do not matter"
+        f"in the job's {facts.command}, increase --linger (and --max-runtime, if set), or use --linger 0 if "
+        "these processes do not matter"
     )
     if facts.origin == Origin.TIMER:
-        hint = f"`polity job logs {shell_word(facts.role)}` names them; {hint}"
+        hint = f"`polity job logs {shell_word(facts.role)}` lists the processes; {hint}"
     yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)
 
 
@@ -173,10 +173,13 @@ def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
     used_at = slot_time(used)
     if used_at is None or used_at <= now_s + 2 * MAY_TAKE_S:
         return None
-    text = f"{role} cannot run until after {used}, because a node with a wrong clock has used that slot"
+    text = (
+        f"{role} cannot run until after {used}, because a node with a wrong clock already ran it for that "
+        "time"
+    )
     hint = (
-        "first correct the clocks. A slot is never taken back, so if this stays, give the job a new role "
-        f"on all nodes, and then retire {role} with {_retiring_command(facts)}"
+        "first correct the clocks. A used time slot cannot be reset, so if you cannot wait, set the job up "
+        f"under a new name on all nodes and remove {role} with {_retiring_command(facts)}"
     )
     return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
 
@@ -189,8 +192,11 @@ def _overrun(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
     latest = schedule.times.latest
     if not is_after(latest, run.slot) or not schedule.expects(latest):
         return None
-    text = f"{facts.role} still runs on {run.node} for the slot {run.slot}, and {latest} is due"
-    hint = f"look at the command on {run.node}; if it hangs, stop it there. --max-runtime limits a command"
+    text = (
+        f"{facts.role} is still running on {run.node} for the slot {run.slot}, although its next run "
+        f"({latest}) is due"
+    )
+    hint = f"check the job on {run.node}, and stop it if it is hanging. Use --max-runtime to set a time limit"
     return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 
@@ -203,9 +209,9 @@ def _missed(
     due = schedule.times.due
     if not is_after(due, seat.tenure.slot) or not schedule.expects(due) or pause_of(due, seat.log):
         return None
-    text = f"{facts.role} has missed the slot {due} of '{schedule.line}'"
+    text = f"{facts.role} did not run at {due} (schedule '{schedule.line}')"
     if seat.tenure.slot:
-        text += f"; the last was {seat.tenure.slot}"
+        text += f"; it last ran for {seat.tenure.slot}"
     miss = miss_by_service(facts, schedule, reports, now_s - time_of(due).timestamp())
     if miss is not None and seat.tenure.is_vacant:
         return Problem(Level.ERROR, ProblemKind.MISSED, facts.role, f"{text}; {miss.cause}", miss.hint)
@@ -218,10 +224,13 @@ def _missed_hint(facts: RoleFacts) -> str:
         return f"the role is in use by another command on {seat.tenure.holder}"
     if not seat.tenure.is_vacant:
         recall = recall_words(seat.name, seat.tenure)
-        return f"{seat.tenure.holder} holds the role. If no command runs there: `{recall}`"
+        return (
+            f"{seat.tenure.holder} still holds the job's role. If the job is not running there, run "
+            f"`{recall}`"
+        )
     is_added = facts.origin == Origin.TIMER
     where = "`journalctl -u 'polity-job*'` on its nodes" if is_added else "the crontabs and cron's mail"
-    return f"check {where}. To retire the job: {_retiring_command(facts)}"
+    return f"check {where}. To remove the job, use {_retiring_command(facts)}"
 
 
 def _retiring_command(facts: RoleFacts) -> str:
@@ -237,7 +246,7 @@ def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
             node = found.node
             text = f"{node} cannot run {role}: {found.work.failure}"
             hint = (
-                f"see `polity doctor` on {node}. If this warning stays after the repair: "
+                f"run `polity doctor` on {node}. If this warning remains after you fix the cause, run "
                 f"`{clear_words(role, node)}`"
             )
             yield Problem(Level.WARNING, ProblemKind.UNFIT, role, text, hint, node)

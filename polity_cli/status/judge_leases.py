@@ -22,7 +22,7 @@ def judge_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
     nodes = sorted({loss.node for loss in losses if loss.node})
     where = f", on {few(nodes)}" if nodes else ""
     text = f"{seat.name} has lost its lease {len(losses)} times within an hour{where}"
-    hint = f"{_likely_cause(losses, nodes)}. `polity log {shell_word(seat.name)}` has the times"
+    hint = f"{_likely_cause(losses, nodes)}. `polity log {shell_word(seat.name)}` shows when it happened"
     yield Problem(Level.WARNING, ProblemKind.FLAPPING, facts.role, text, hint)
 
 
@@ -37,7 +37,10 @@ def _recent_losses(seat: SeatFacts, now_s: float) -> list[WorkInterruption]:
 
 def _likely_cause(losses: Sequence[WorkInterruption], nodes: Sequence[str]) -> str:
     if not any(loss.ending.is_by_others for loss in losses):
-        return "its holder was alive, but no quorum answered in time: look for slow voters or lost packets"
+        return (
+            "the node was up, but a quorum of voters did not respond in time: check for slow voters or "
+            "packet loss"
+        )
     if len(nodes) == 1:
         return f"{nodes[0]} probably has a bad link, is overloaded, or keeps going down"
-    return "the network between the nodes probably fails at times, or the lease is too short for their load"
+    return "the network between the nodes is probably unreliable, or the lease is too short for their load"

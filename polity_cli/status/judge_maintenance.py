@@ -33,7 +33,7 @@ def long_drains(drains: Mapping[str, SeatFacts], now_s: float) -> Iterator[Probl
     for node, mark in drains.items():
         if _seems_forgotten(mark, now_s):
             text = f"{node} has been drained {_how_long_and_why(mark, now_s)}"
-            hint = f"only if the maintenance is over, run `polity undrain {shell_word(node)}`"
+            hint = f"if the maintenance is over, run `polity undrain {shell_word(node)}`"
             yield Problem(Level.WARNING, ProblemKind.LONG_DRAIN, None, text, hint, node)
 
 
@@ -41,7 +41,7 @@ def long_pauses(pauses: Mapping[str, SeatFacts], now_s: float) -> Iterator[Probl
     for role, seat in pauses.items():
         if _seems_forgotten(seat, now_s):
             text = f"{role} has been paused {_how_long_and_why(seat, now_s)}"
-            hint = f"only if the maintenance is over, run `polity resume {shell_word(role)}`"
+            hint = f"if the maintenance is over, run `polity resume {shell_word(role)}`"
             yield Problem(Level.WARNING, ProblemKind.LONG_PAUSE, role, text, hint)
 
 
@@ -51,6 +51,6 @@ def _seems_forgotten(seat: SeatFacts, now_s: float) -> bool:
 
 def _how_long_and_why(seat: SeatFacts, now_s: float) -> str:
     hours = seat.age_s(now_s) // 3600
-    how_long = f"for {hours:.0f} h" if seat.log else "since an unknown time"
+    how_long = f"for {hours:.0f} h" if seat.log else "for an unknown time"
     reason = seat.reason_at(0)
     return f"{how_long}: {reason}" if reason else how_long

@@ -9,23 +9,26 @@ from polity_cli.system.clock import utc
 from polity_cli.system.manual import manual_page
 from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror, out_of_sync_warning
 
-_NEW_DISK = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only current copy'
-_WAIT = "keep both nodes up until that has finished"
+_NEW_DISK = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only up-to-date copy'
+_WAIT = "keep both nodes up until the resync has finished"
 _WORDS: dict[str, tuple[str, str]] = {
-    MirrorState.FROZEN: ("has frozen the writes on {node}", "restore the link, or that node's quorum"),
+    MirrorState.FROZEN: (
+        "has suspended all writes on {node}",
+        "restore the DRBD replication link, or that node's connection to the voters",
+    ),
     MirrorState.DOWN: (
         "is not up on {node}",
-        "a drained node leaves it down until the undrain. Otherwise see `journalctl -k` there",
+        "if the node is drained, DRBD stays down until you undrain it. Otherwise see `journalctl -k` there",
     ),
     MirrorState.DISKLESS: ("has lost its disk on {node}", _NEW_DISK),
     MirrorState.PEER_DISKLESS: ("has a disk only on {node}", _NEW_DISK),
     MirrorState.DISCONNECTED: (
-        "is broken: {node} does not reach the other half",
-        "it heals once both nodes and their link are back. If they are, see the kernel's log",
+        "is degraded: {node} cannot reach the other DRBD node",
+        "DRBD resyncs once both nodes and their link are up. If they already are, see `journalctl -k`",
     ),
-    MirrorState.RECEIVING: ("is catching up on {node}: {percent}% done", _WAIT),
-    MirrorState.SENDING: ("is catching up from {node}: {percent}% done", _WAIT),
-    MirrorState.INCOMPLETE: ("has no complete copy", "see /proc/drbd: a new mirror needs its first resync"),
+    MirrorState.RECEIVING: ("is resyncing to {node}: {percent}% done", _WAIT),
+    MirrorState.SENDING: ("is resyncing from {node}: {percent}% done", _WAIT),
+    MirrorState.INCOMPLETE: ("has no complete copy", "see /proc/drbd: a new mirror needs an initial sync"),
 }
 _EXPLAINED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
 """Their hints do not help while no copy can start."""
@@ -70,14 +73,14 @@ def _row_of(halves: Sequence[Reported]) -> Mirror:
 def _blocked(role: str, halves: Sequence[Reported]) -> Problem:
     causes = "; ".join(f"{node} cannot start it, because {work.mirror_obstacle}" for node, work, *_ in halves)
     hint = (
-        f"{role} starts once the current copy is back. If that is lost, "
-        f"`polity service accept-loss {shell_word(role)}` on the node with the other copy says what to do"
+        f"{role} will start when the node with the latest data is back. If that data is lost, run `polity "
+        f"service accept-loss {shell_word(role)}` on the remaining DRBD node for instructions"
     )
     for node, work, *_ in halves:
         if work.only_copy_on == node and work.mirror_state == MirrorState.DISCONNECTED:
             hint = (
-                f"{role} starts once both halves are connected. If the other one is lost, "
-                f"`polity service accept-loss {shell_word(role)}` on {node} says what to do"
+                f"{role} will start when both DRBD nodes are connected. If the other node is lost, run "
+                f"`polity service accept-loss {shell_word(role)}` on {node} for instructions"
             )
     if unconfirmed := _unconfirmed_node(halves):
         hint = _confirmation_hint(role, unconfirmed)
@@ -95,15 +98,18 @@ def _unconfirmed_node(halves: Sequence[Reported]) -> str:
 
 def _confirmation_hint(role: str, node: str) -> str:
     return (
-        f"erase neither disk. Run `polity service accept-loss {shell_word(role)}` on {node}, "
-        "which changes nothing and explains how to continue"
+        f"do not erase either disk. Run `polity service accept-loss {shell_word(role)}` on {node}, which "
+        "changes nothing and explains how to continue"
     )
 
 
 def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem | None:
     if len({found.work.mirror for found in halves}) > 1:
-        text = f"the halves of the mirror of {role} have different names, so a stale copy could start"
-        hint = "give DRBD's resource the same name on both nodes"
+        text = (
+            f"the nodes of {role} use different DRBD resource names, so the service could start with stale "
+            "data"
+        )
+        hint = "use the same DRBD resource name on both nodes"
         return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, hint)
     level = Level.ERROR if mirror.state == MirrorState.FROZEN else Level.WARNING
     if node := _unconfirmed_node(halves):
@@ -119,7 +125,7 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         f"the mirror {mirror.resource} of {role} {words.format(node=halves[0].node, percent=mirror.percent)}"
     )
     if mirror.only_copy_on:
-        text += f". The only current copy is on {mirror.only_copy_on}"
+        text += f". The only up-to-date copy is on {mirror.only_copy_on}"
     if mirror.since:
         text += f", since {mirror.since}"
     hint = hint.format(recipe=manual_page("guides/recipes/mirror.md"))

@@ -23,13 +23,16 @@ class VoterHealth(NamedTuple):
 
 def judge_voters(voters: VoterHealth) -> Iterator[Problem]:
     """Yield a problem if the quorum has no voter to spare."""
-    hint = voters.advice or "`polity voters`"
+    hint = voters.advice or "run `polity voters`"
     if voters.spare < 0 and voters.cannot_write:
-        text = f"no quorum can write, so all work stops: the disks of {few(voters.cannot_write)} do not count"
+        text = (
+            "too few voters can write to disk to form a quorum, so all services and jobs stop; check "
+            f"{few(voters.cannot_write)}"
+        )
         yield Problem(Level.ERROR, ProblemKind.NO_WRITES, None, text, hint)
     elif voters.spare <= 0:
         voter = "one more voter" if voters.population > 1 else "the only voter"
-        text = f"the quorum has nothing to spare: if {voter} fails, all work stops"
+        text = f"if {voter} fails, the quorum is lost and all services and jobs stop"
         yield Problem(Level.WARNING, ProblemKind.NO_SPARE, None, text, hint)
 
 
@@ -46,8 +49,8 @@ def _cannot_write(node: str, report: NodeReport) -> Iterator[Problem]:
         return
     text = f"{node} cannot write: {report.disk_fault}"
     hint = (
-        f"{node} neither votes nor starts work until you free space on that disk or repair it. "
-        "Keep the ledger"
+        "free up space on that disk or repair it, but do not delete the ledger (polity's database). Until "
+        f"then, {node} cannot vote or start services and jobs"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_WRITE, None, text, hint, node)
 
@@ -55,15 +58,18 @@ def _cannot_write(node: str, report: NodeReport) -> Iterator[Problem]:
 def _low_disk(node: str, report: NodeReport) -> Iterator[Problem]:
     if report.disk_fault or not report.is_disk_low:
         return
-    text = f"the disk of the ledger on {node} is nearly full: {report.free_bytes >> 20} MB are free"
-    hint = f"free some space on {node}, and never delete the ledger"
+    text = (
+        f"the disk with polity's state directory on {node} is nearly full: {report.free_bytes >> 20} MB are "
+        "free"
+    )
+    hint = f"free some space on {node}, but never delete the ledger (polity's database)"
     yield Problem(Level.WARNING, ProblemKind.LOW_DISK, None, text, hint, node)
 
 
 def _bad_config(node: str, report: NodeReport) -> Iterator[Problem]:
     if not report.config_error:
         return
-    text = f"the configuration of {node} has an error, so no new run starts there"
+    text = f"the configuration of {node} has an error, so no service or job can start there"
     hint = f"`polity doctor` on {node} shows the error"
     yield Problem(Level.WARNING, ProblemKind.BAD_CONFIG, None, text, hint, node)
 
@@ -91,7 +97,7 @@ def is_time_known(reports: Mapping[str, NodeReport], now_s: float) -> bool:
 
 def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
     if not is_time_known(reports, now_s):
-        text = f"the clocks of {few([*reports])} differ, so it is not known whether jobs are on time"
+        text = f"the clocks of {few([*reports])} differ, so polity cannot check whether jobs are on time"
         yield Problem(Level.WARNING, ProblemKind.CLOCK, None, text, "compare `timedatectl` on these nodes")
         return
     for node, report in reports.items():
@@ -99,7 +105,7 @@ def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[P
             off_s = report.clock_at - now_s
             side = "ahead of" if off_s > 0 else "behind"
             text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
-            hint = f"jobs start at wrong times there. See `timedatectl` on {node}"
+            hint = f"jobs will start at the wrong time on that node. Check `timedatectl` on {node}"
             yield Problem(Level.WARNING, ProblemKind.CLOCK, None, text, hint, node)
 
 

@@ -28,15 +28,17 @@ def _blocked(case: ServiceCase) -> Iterator[Problem]:
     """Report work that may still be on an earlier holder, so that no other node starts it."""
     for seat in case.blocked:
         node = str(seat.left_on)
-        unblock = f"`polity service unblock {shell_word(seat.name)}` says what to do"
+        unblock = f"run `polity service unblock {shell_word(seat.name)}` for instructions"
         if seat.pin:
-            text = f"{seat.name} is blocked: it is pinned to {node}, which does not report that it runs it"
-            hint = f"if {node} is only cut off, it keeps working. If it is dead, {unblock}"
-        else:
-            text = f"{seat.name} is blocked, because its work may still be on {node}"
+            text = f"{seat.name} is blocked: it is pinned to {node}, which does not report it as running"
             hint = (
-                f"{seat.name} starts once {node} has stopped that work. "
-                f"If {node} does not answer, or no longer has the service, {unblock}"
+                f"if {node} is only unreachable, the service is still running there. If it is down, {unblock}"
+            )
+        else:
+            text = f"{seat.name} is blocked, because it may still be running on {node}"
+            hint = (
+                f"{seat.name} will start once {node} confirms that it has stopped. If {node} is down, or "
+                f"the service was removed from it, {unblock}"
             )
         if node in case.facts.unfit:
             text += f": {case.facts.unfit[node]}"
@@ -54,7 +56,7 @@ def _crashing(case: ServiceCase) -> Iterator[Problem]:
         return
     role = case.facts.role
     nodes = ", ".join(sorted({crash.node for crash in case.crashes}))
-    text = f"{role} fails again and again, on {nodes}: {case.crashes[0].reason}"
+    text = f"{role} keeps failing on {nodes}: {case.crashes[0].reason}"
     hint = service_hints.for_crashes(case.facts, case.crashes[0].reason)
     yield Problem(Level.ERROR, ProblemKind.CRASHING, role, text, hint)
 
@@ -83,7 +85,7 @@ def _no_standby(case: ServiceCase) -> Iterator[Problem]:
         return
     text = f"{facts.role} has no standby"
     if len(case.working) < case.seat_count:
-        text += f"; {len(case.working)} of its {case.seat_count} seats work"
+        text += f"; {len(case.working)} of its {case.seat_count} instances are running"
     add_a_node = f"bring its other nodes back, or use the same {facts.command} on another node"
     yield Problem(
         Level.WARNING,
@@ -102,7 +104,7 @@ def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
     overdue = [seat for seat in case.unfinished if seat.age_s(case.now_s) >= HAND_OVER_S]
     if not overdue or len(case.working) >= case.seat_count:
         return
-    text = f"only {len(case.working)} of the {case.seat_count} seats of {facts.role} work"
+    text = f"only {len(case.working)} of the {case.seat_count} instances of {facts.role} are running"
     yield Problem(
         Level.WARNING,
         ProblemKind.VACANT_SEAT,
@@ -122,11 +124,14 @@ def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
         if node in blocking:  # `_blocked` has said why
             continue
         if node in case.facts.strays:
-            text = f"{node} cannot end its work for {role}: {why}"
-            hint = f"nothing keeps other nodes from doing that work too, so end it on {node} now"
+            text = f"{node} cannot stop {role}: {why}"
+            hint = (
+                "another node may start the service at the same time (split brain), so stop it manually on "
+                f"{node} now"
+            )
             yield Problem(Level.ERROR, ProblemKind.STRAY, role, text, hint, node)
         else:
-            text = f"{node} is unfit to take {role} over: {why}"
+            text = f"{node} is not eligible to take over {role}: {why}"
             yield Problem(
                 Level.WARNING,
                 ProblemKind.UNFIT,
@@ -161,8 +166,11 @@ def _stopped_for_job(case: ServiceCase) -> Iterator[Problem]:
     role = case.facts.role
     for node, work, *_ in case.facts.reported:
         if work.is_running and work.is_down and not work.is_pinned:
-            text = f"{role} is stopped on {node}, while a job runs with it"
-            hint = "`polity job list` shows the job. The role moves if it ends without starting the service"
+            text = f"{role} is stopped on {node} while one of its jobs is running"
+            hint = (
+                "`polity job list` shows the job. If the job exits without starting the service, the "
+                "service moves to another node"
+            )
             yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
 
 

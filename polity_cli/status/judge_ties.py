@@ -38,8 +38,8 @@ def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
         for node, work in works.items():
             if work.mounted_beside:
                 text = (
-                    f"the file system of {role} needs a check: {node} had it mounted while "
-                    f"{work.mounted_beside} had the lock"
+                    f"the file system of {role} may be damaged: {node} had it mounted while the service was "
+                    f"active on {work.mounted_beside}"
                 )
                 hint = (
                     f"once `polity pause {word}` has succeeded, check the file system on one node. Then run "
@@ -56,12 +56,15 @@ def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
     errors = [flaw for flaw in flaws if flaw.effect == Effect.UNGUARDED]
     warnings = [flaw for flaw in flaws if flaw.effect != Effect.UNGUARDED]
     if errors:
-        text = f"{work.role} is not guarded on {node}: {'; '.join(flaw.text for flaw in errors)}"
+        text = (
+            f"{work.role} is not protected against split brain on {node}: "
+            f"{'; '.join(flaw.text for flaw in errors)}"
+        )
         yield Problem(
             Level.ERROR, ProblemKind.UNGUARDED, work.role, text, f"on {node}: {errors[0].hint}", node
         )
     if warnings:
-        text = f"the set-up of {work.role} on {node} has a flaw: {'; '.join(flaw.text for flaw in warnings)}"
+        text = f"{work.role} has a setup problem on {node}: {'; '.join(flaw.text for flaw in warnings)}"
         yield Problem(
             Level.WARNING, ProblemKind.FLAWED_TIE, work.role, text, f"on {node}: {warnings[0].hint}", node
         )
@@ -87,11 +90,16 @@ def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Pr
         places = grouped(sorted((node, name) for name in (role, other) for node in ties[name]))
         proven = [overlap.text for overlap in overlaps if overlap.is_conflict and overlap.match is Match.SAME]
         if proven:
-            text = f"two roles have {' and '.join(proven)}, which two nodes can thus use at once: {places}"
-            hint = "where the role is wrong, run `polity service remove` and `polity service add --role`"
+            text = f"two roles manage {' and '.join(proven)}, so two nodes can use it at once: {places}"
+            hint = (
+                "on the nodes with the wrong role, run `polity service remove` and then `polity service add "
+                "--role`"
+            )
             yield Problem(Level.ERROR, ProblemKind.TWO_ROLES, role, text, hint)
         else:
-            text = f"{names[0]} is tied to several roles, so it can be on several nodes: {places}"
+            text = (
+                f"{names[0]} is managed under several roles, so it can be active on several nodes: {places}"
+            )
             hint = (
                 "`polity service list` shows the role on each node. If this is one service, use "
                 "the same `polity service add --role` on all nodes"
@@ -110,6 +118,11 @@ def _hidden_jobs(
     """Yield an error for each job that can never run, because a tie has the same role."""
     jobs = {work.role for report in reports.values() for work in report.work if work.origin == Origin.TIMER}
     for role in sorted(jobs & ties.keys()):
-        text = f"the job {role} cannot run, because a service on {', '.join(ties[role])} has its role"
-        hint = f"on each node, add the job under another name, and `polity job remove {shell_word(role)}`"
+        text = (
+            f"the job {role} cannot run, because a service on {', '.join(ties[role])} uses the same role name"
+        )
+        hint = (
+            "on each node, add the job under another name, and then run `polity job remove "
+            f"{shell_word(role)}`"
+        )
         yield Problem(Level.ERROR, ProblemKind.HIDDEN_JOB, role, text, hint)

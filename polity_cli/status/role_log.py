@@ -43,7 +43,7 @@ class RoleLog(NamedTuple):
 class LoggedMove(Enum):
     """How a role got its holder without a vacancy. For the voters, both are transfers."""
 
-    TAKE_OVER = "by a take-over"
+    TAKE_OVER = "by a failover"
     TRANSFER = "by a transfer"
 
 

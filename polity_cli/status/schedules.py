@@ -126,11 +126,14 @@ def judge_schedules(facts: RoleFacts, schedules: list[ReportedSchedule], now_s: 
     for found in nodes:
         in_zone = f" in {found.work.zone}" if len(zones) > 1 else ""
         lines.append((found.node, f"'{found.work.line}'{in_zone}"))
-    text = f"nodes differ in the schedule of {facts.role}, so it runs by each: {grouped(lines)}"
+    text = (
+        f"the nodes have different schedules for {facts.role}, so it runs on all of these schedules: "
+        f"{grouped(lines)}"
+    )
     hint = f"use the same {facts.command} and time zone on all nodes"
     if not all(map(_is_added, nodes)):
-        hint += ". polity learns of a changed crontab when the new line runs, and forgets old lines "
-        hint += f"at `polity clear {shell_word(facts.role)}`"
+        hint += ". polity notices a changed crontab entry when it first runs. To discard old schedules, "
+        hint += f"run `polity clear {shell_word(facts.role)}`"
     yield Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, text, hint)
 
 

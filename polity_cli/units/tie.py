@@ -49,24 +49,24 @@ def _mount_hint(path: str) -> str:
     inner = os.fsencode(os.path.normpath(path).strip("/"))
     escaped = re.sub(rb"^\.|[^\w:./]", lambda odd: b"\\x%02x" % ord(odd[0]), inner).decode()
     unit = f"{escaped.replace('/', '-') or '-'}.mount"
-    return f"give the name of the mount's unit: for {path!r} that is {shlex.quote(unit)}"
+    return f"use the name of the mount unit: for {path!r} that is {shlex.quote(unit)}"
 
 
 def unit_named(name: str) -> str:
     """Return the whole name of a unit that a user has typed. Raises BadInput."""
     unit = name if name.endswith((".service", ".mount")) else f"{name}.service"
     if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
-        hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` has the names"
+        hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` lists the units"
         raise BadInput(f"{name!r} is not the name of a systemd unit", hint=hint)
     if len(unit.removesuffix(".service") + ".service") > _LONGEST_NAME:
-        raise BadInput(f"the name of the unit has over {_LONGEST_NAME} characters", hint="rename the unit")
+        raise BadInput(f"the unit name is longer than {_LONGEST_NAME} characters", hint="rename the unit")
     if "." in name and name.rpartition(".")[2] in _OTHER_TYPES:
         raise BadInput(
             f"{name} is neither a service nor a mount",
-            hint="name the service: its sockets, and units bound to it, follow it",
+            hint="specify the service instead: its sockets and the units bound to it move with it",
         )
     if unit.partition("@")[2] == ".service":
-        raise BadInput(f"{unit} is a template", hint="name one of its instances, after the @")
+        raise BadInput(f"{unit} is a template", hint="specify an instance, with its name after the @")
     return unit
 
 

@@ -103,7 +103,7 @@ class Owner:
                 return False
             self.timeout_s = self._device.timeout_s
         is_fitting = all(self.timeout_s <= claim.timeout_s for claim in claims)
-        self.error = "" if is_fitting else "its time-out has changed"
+        self.error = "" if is_fitting else "its timeout has changed"
         if self._device is not None and not claims:
             self._device.disarm()
             self._device = None

@@ -103,17 +103,19 @@ def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
     if target in view.drained:
         yield Objection(Concern.TARGET_DRAINED, target, f"{target} is drained", "it is drained")
     elif found.is_unfit and disk_fault:
-        yield Objection(Concern.TARGET_UNFIT, target, f"{target} cannot write", disk_fault)
+        yield Objection(Concern.TARGET_UNFIT, target, f"{target} cannot write to disk", disk_fault)
     elif found.is_unfit and (found.place is None or has_withdrawn):
-        yield Objection(Concern.TARGET_UNFIT, target, f"{target} is not fit for {seat}", found.why)
+        yield Objection(
+            Concern.TARGET_UNFIT, target, f"{target} is not eligible to take over {seat}", found.why
+        )
     elif found.is_unfit:
         text = f"{seat} may not start on {target}, because {found.why}"
         yield Objection(Concern.TARGET_SUSPECT, target, text, found.why)
     elif found.state is Eligibility.UNKNOWN:
-        text = f"it is not known whether {target} can start {seat}, because {found.why}"
+        text = f"cannot determine whether {target} can start {seat}, because {found.why}"
         yield Objection(Concern.TARGET_UNKNOWN, target, text, found.why)
     elif found.state is not Eligibility.READY:
-        yield Objection(Concern.TARGET_ABSENT, target, f"no run stands by for {seat} on {target}", found.why)
+        yield Objection(Concern.TARGET_ABSENT, target, f"{target} is not a standby for {seat}", found.why)
 
 
 def _missing_jobs(view: View, seat: str, target: str) -> Iterator[Objection]:

@@ -72,7 +72,7 @@ def why_unfit(report: NodeReport, work: WorkReport) -> str:
         return work.why
     if report.fault and work.phase != Phase.ENDED:
         return report.fault
-    return f"its last start has failed: {work.failure}" if work.failure else ""
+    return f"its last start failed: {work.failure}" if work.failure else ""
 
 
 def _assess(view: View, seat: str, node: str, place: Place | None, runs: Sequence[WorkReport]) -> StandbyNode:
@@ -84,7 +84,10 @@ def _eligibility(
     view: View, seat: str, node: str, runs: Sequence[WorkReport], *, is_queued: bool
 ) -> tuple[Eligibility, str]:
     if node not in view.alive:
-        return Eligibility.DOWN, "it is down" if node in view.members else "Serf knows no such node"
+        return (
+            Eligibility.DOWN,
+            "it is down" if node in view.members else "it is not a member of the Serf cluster",
+        )
     role = view.role_of(seat)
     note = view.notes.get(role, {}).get(node)
     stands_by = any(work.phase == Phase.STANDBY for work in runs)
@@ -109,7 +112,7 @@ def _eligibility(
     if role not in view.queues:
         return Eligibility.UNKNOWN, "no voter has listed the standbys"
     if not is_queued:
-        return Eligibility.NOT_QUEUED, "it does not stand by"
+        return Eligibility.NOT_QUEUED, "it is not a standby"
     if node not in view.reports:
         return Eligibility.UNKNOWN, "it has not sent a status report"
     return Eligibility.READY, ""
@@ -129,9 +132,9 @@ def _is_stray(note: StandbyNote | None, runs: Sequence[WorkReport]) -> bool:
 def _why_withdrawn(seat: str, runs: Sequence[WorkReport]) -> str:
     """Return why none of a node's runs would acquire this seat, or an empty string."""
     if any(work.has_withdrawn for work in runs):
-        return "it does not stand by"
+        return "it is not a standby"
     _, number = split_seat(seat)
     running = [work for work in runs if work.is_running]
     if running and not any(work.role == seat or work.seats >= number for work in running):
-        return f"it does not stand by for seat {number}"
+        return f"it is not a standby for seat {number}"
     return ""

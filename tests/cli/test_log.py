@@ -51,9 +51,9 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
     [
         ("n2", False, "", "by a transfer"),
         ("n2", False, "the lease of the rack ends", "the lease of the rack ends; by a transfer"),
-        ("n2", True, "", "by a take-over"),
-        ("n2", False, "the lease of n1 was over", "the lease of n1 was over; by a take-over"),
-        ("n2", False, "the holder was gone for 60 s", "the holder was gone for 60 s; by a take-over"),
+        ("n2", True, "", "by a failover"),
+        ("n2", False, "the lease of n1 was over", "the lease of n1 was over; by a failover"),
+        ("n2", False, "the holder was gone for 60 s", "the holder was gone for 60 s; by a failover"),
         (
             "n1",
             True,

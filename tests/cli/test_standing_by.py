@@ -84,7 +84,7 @@ def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
     hold(nodes, "served", "n2")
     n1 = nodes["n1"]
     refused = ask(n1, "transfer", "served", "--to", "n3", code=2)
-    assert refused["error"].startswith("no run stands by for served on n3")
+    assert refused["error"].startswith("n3 is not a standby for served")
     assert "--force" in refused["hint"]
     assert ask(n1, "transfer", "served", "--to", "n3", "--term", "9", code=3)["outcome"] == "guard"
     assert run(n1, "transfer", "served", "--to", "n2", code=0) == (
@@ -102,4 +102,4 @@ def test_a_transfer_only_warns_if_a_run_of_an_earlier_version_may_stand_by(nodes
         session.recall("upgraded")
     hold(nodes, "upgraded")
     _, err = run(nodes["n1"], "transfer", "upgraded", "--to", "n3", code=0)
-    assert err.startswith("polity: no run is known to stand by for upgraded on n3")
+    assert err.startswith("polity: n3 may not be a standby for upgraded")

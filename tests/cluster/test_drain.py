@@ -36,7 +36,7 @@ def test_a_drain_moves_a_service_to_a_fit_standby_and_waits_for_the_rest(cluster
         (tmp_path / "unfit-n2").touch()
         with n2.popen("drain", "n1", "--reason", "new <kernel>") as first:
             work.await_starts("web", ["n1", "n3"])
-            await_message(first, "backup still runs for the slot")
+            await_message(first, "backup is still running for the slot")
             work.finish()
             assert end(job)[0] == 0
             await_message(first, "n1 is drained, but solo has no other standby")
@@ -103,7 +103,9 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
             lambda: next((it for it in drains if drains[it].poll() == 0), None), PATIENCE_S, "a drain"
         )
         (other,) = drains.keys() - {gone}
-        await_message(drains[other], f"the other voters are too few for a quorum, {gone.name} is drained")
+        await_message(
+            drains[other], f"too few other voters are available for a quorum, {gone.name} is drained"
+        )
         wait_for(lambda: told(n1, "roles")[1]["drained"] == [gone.name], PATIENCE_S, "the other to step back")
         assert drains[other].poll() is None
         assert told(gone, "undrain")[0] == 0
@@ -113,7 +115,8 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
     with gone.popen("drain") as waiting:
         await_message(
             waiting,
-            f"{gone.name} is not drained: the other voters are too few for a quorum, {other.name} does not",
+            f"{gone.name} is not drained: too few other voters are available for a quorum, {other.name} "
+            "does not",
         )
         waiting.send_signal(signal.SIGTERM)
         assert end(waiting)[0] == 143
@@ -147,12 +150,18 @@ def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity:
         polity.run_election("release", slot="7").result()
     code, answer = told(n1, "drain", "--timeout", "60")
-    assert (code, answer["error"]) == (3, "n1 is not drained: it holds primary, release without a run")
+    assert (code, answer["error"]) == (
+        3,
+        "n1 is not drained: it holds elected roles, which do not move automatically: primary, release",
+    )
     assert not told(n1, "undrain")[1]["was_drained"]
     with session_on(n1) as session:
         session.elect(mark_of("n1"))  # as if the roles had come during a drain
     code, answer = told(n1, "drain", "--timeout", "60")
-    assert (code, answer["error"]) == (3, "n1 is drained, but holds primary, release without a run")
+    assert (code, answer["error"]) == (
+        3,
+        "n1 is drained, but still holds elected roles, which do not move automatically: primary, release",
+    )
     assert told(n1, "recall", "release")[0] == 0
     assert told(n1, "elect", "primary")[1]["outcome"] == "held"
     assert told(n1, "transfer", "primary", "--to", "n2")[0] == 0
@@ -165,9 +174,12 @@ def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
 def test_a_voter_that_every_quorum_needs_is_refused_at_once(cluster, tmp_path):
     n1, _ = configured(cluster, tmp_path, size=2).nodes
     code, answer = told(n1, "drain")
-    assert (code, answer["error"]) == (3, "n1 is not drained: no quorum is possible without it")
+    assert (code, answer["error"]) == (3, "n1 is not drained: the cluster would lose its quorum without it")
     code, answer = told(n1, "drain", "--force")
-    assert (code, answer["error"]) == (3, "n1 is drained, but must stay up: no quorum is possible without it")
+    assert (code, answer["error"]) == (
+        3,
+        "n1 is drained, but must stay up: the cluster would lose its quorum without it",
+    )
 
 
 @pytest.mark.release
@@ -178,8 +190,8 @@ def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_
         with n2.popen("drain", "n1") as drain:
             await_message(drain, "web has no other standby")
             assert told(n2, "recall", "web")[0] == 0
-            await_message(drain, "web is leaving n1")
-            assert "web is leaving n1" in told(n2, "drain", "n1", "--timeout", "2")[1]["error"]
+            await_message(drain, "web is moving off n1")
+            assert "web is moving off n1" in told(n2, "drain", "n1", "--timeout", "2")[1]["error"]
             assert drain.poll() is None
             held.release()
             assert end(drain)[0] == 0
@@ -197,7 +209,10 @@ def test_a_node_is_not_drained_while_an_earlier_drain_counts_on_its_standby(clus
         assert told(n1, "drain", "--timeout", "2")[0] == 3
         work.stand_by(n2, "web")
         code, answer = told(n2, "drain", "--timeout", "2")
-        assert (code, answer["error"]) == (3, "n2 is not drained: it stands by for web, which is leaving n1")
+        assert (code, answer["error"]) == (
+            3,
+            "n2 is not drained: it is needed as a standby for web, which is moving off n1",
+        )
         assert told(n1, "drain")[1]["moved"] == ["web"]
 
 
@@ -225,7 +240,7 @@ def test_a_lost_block_gets_locks_only_while_a_drain_waits_for_it(cluster, tmp_pa
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity:
         outer = polity.hold("web", lease_s=200).acquire()
         with n2.popen("drain", "n1", "--force") as drain:
-            await_message(drain, "web is leaving n1")
+            await_message(drain, "web is moving off n1")
             assert outer.lost.wait(PATIENCE_S)
             polity.hold("step", wait=False).acquire().release()
             outer.release()

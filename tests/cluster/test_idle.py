@@ -29,7 +29,7 @@ def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(clust
             with session_on(n1) as session:
                 session.transfer("web", "n3")  # As forced by 0.3.0, whose transfers do not expire.
             found = wait_for(warnings, 30, "doctor to warn")
-            assert found == ["n3 holds web (term 3), but no command runs: no run has started there"]
+            assert found == ["n3 holds web (term 3); nothing is running, because it was never started there"]
             assert 'polity_role_idle{holder="n3",role="web"} 1.0' in n1.polity("metrics").stdout
             assert ask(n1, "transfer", "web", "--to", "n2").code == OK
             assert warnings() == ["web has no standby"]

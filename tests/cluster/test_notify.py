@@ -53,7 +53,7 @@ def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(no
     shown = wait_for(
         lambda: [it for it in problems(survivor) if it["kind"] == "cannot_notify"], 60, "a warning"
     )
-    assert "answers 503" in shown[0]["text"]
+    assert "returned HTTP 503" in shown[0]["text"]
     leader_of(nodes).kill()
     inbox.is_down = False
     inbox.wait_for("FAIL failed", "FAIL down")
@@ -73,7 +73,7 @@ def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, e
     node.kill()
     inbox.is_down = True
     done = run_on(node, "notify", "test")
-    assert (done.returncode, "answers 503" in done.stderr, "hidden" in done.stderr) == (8, True, False)
+    assert (done.returncode, "returned HTTP 503" in done.stderr, "hidden" in done.stderr) == (8, True, False)
     (tmp_path / "polity.toml").write_text("")
     assert "has no [notify] table" in run_on(node, "notify", "test").stderr
 

@@ -155,7 +155,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
 
         wait_for(lambda: get(db1, "/health")[0] == 200, 20, "the agent to start")
         browser.open(url_of(db1))
-        look_when(f"{text_of('#headline')} == 'db1 knows no polity yet.'", "unfounded")
+        look_when(f"{text_of('#headline')} == 'db1 is not part of a cluster yet.'", "unfounded")
         assert "polity init" in browser.run(text_of("#advice"))
 
         with at_work(nodes), ExitStack() as runs:
@@ -175,12 +175,12 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             look_when(is_running, "running")
             assert browser.run(cells("import"))["why"] == ""
             changes = browser.run(text_of("#changes"))
-            assert "import went to db2 again" in changes
+            assert "import was acquired by db2 again" in changes
             assert "term 3 · the previous command ended with 1" in changes
 
             for node in nodes.nodes:
                 node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
-            look_when(f"{cells('api')}.state?.startsWith('fails again and again')", "bad-deploy")
+            look_when(f"{cells('api')}.state?.startsWith('keeps failing')", "bad-deploy")
             assert browser.run(text_of("#headline")) == "Work is not being done: api."
             assert "on db1, db2, db3: the command ended with 1" in browser.run(text_of("#problems"))
             polity(db1, "forget", "api")
@@ -191,7 +191,7 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             db3.kill()
             look_when(f"{cells(UNRULY)}.help", "dead-holder")
             assert browser.run(cells(UNRULY))["holder"].endswith("has failed")
-            assert "on db3, started, but the node is gone" in browser.run(text_of("#jobs"))
+            assert "on db3, started, but the node is down" in browser.run(text_of("#jobs"))
             command = browser.run(cells(UNRULY))["help"].splitlines()[-1]
             assert shlex.split(command) == [
                 "polity",
@@ -205,14 +205,14 @@ def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
             ]
             for role in (UNRULY, "sync"):
                 polity(db2, *shlex.split(browser.run(cells(role))["help"].splitlines()[-1])[1:])
-            look_when(f"{cells('sync')}.state.startsWith('cut off')", "slots")
+            look_when(f"{cells('sync')}.state.startsWith('interrupted')", "slots")
             assert browser.run(cells(UNRULY))["holder"] == "vacant"
             marks = browser.run("[...document.querySelectorAll('#jobs .mark')].map((it) => it.classList[1])")
             assert sorted(marks) == ["cut_off", "done", "done", "failed", "running", "running"]
 
             db2.pause()  # for db1 this is a partition
             look_when(f"{text_of('#headline')} == 'db1 cannot reach a quorum.'", "cut-off")
-            assert "or db1 itself is cut off and the others carry on" in browser.run(text_of("#detail"))
+            assert "or db1 itself is partitioned and the cluster continues" in browser.run(text_of("#detail"))
             assert "help" not in browser.run(cells("scheduler"))
 
 

@@ -58,7 +58,7 @@ def test_a_pause_waits_for_a_command_without_a_slot_and_for_no_election(cluster,
     with Workload(tmp_path, n3) as work:
         migration = work.job(n1, "migration")
         with n2.popen("pause", "migration") as pause:
-            await_message(pause, "migration is not paused: n1 still runs it")
+            await_message(pause, "migration is not paused: it is still running on n1")
             work.finish()
             assert (end(migration)[0], end(pause)[0]) == (0, 0)
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity:
@@ -72,7 +72,7 @@ def test_a_job_finishes_first_and_later_slots_are_skipped_in_silence(cluster, tm
     with Workload(tmp_path, n3) as work:
         job = work.job(n1, "backup", "--slot", line_of(30))
         with n2.popen("pause", "backup") as pause:
-            await_message(pause, "backup is not paused: n1 still runs it for the slot")
+            await_message(pause, "backup is not paused: it is still running on n1 for the slot")
             work.finish()
             assert (end(job)[0], end(pause)[0]) == (0, 0)
     for options in (

@@ -115,7 +115,7 @@ def test_a_drain_brings_back_a_service_that_its_standby_cannot_start(cluster, tm
         n2.start_voter()
         await_problems(n3, ("unfit", "n2"), ("no_standby", None))
         with n1.popen("drain") as drain:
-            await_message(drain, "n2 is unfit, because its last start has failed")
+            await_message(drain, "n2 is not eligible, because its last start failed")
             work.start(n3, "web")
             assert end(drain)[0] == 0
         assert work.starts("web") == ["n1", "n1", "n3"]

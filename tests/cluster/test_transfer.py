@@ -33,5 +33,5 @@ def test_standbys_of_the_latest_release_accept_a_move_and_take_over_when_one_exp
         work.stand_by(n1, "web", "--lease", "10")
         code, answer = told(n3, "transfer", "web", "--to", "n3", "--force", "--wait-for-jobs")
         assert (code, answer["holder"]) == (0, "n3")
-        assert "no run stands by for web on n3" in answer["warning"]
+        assert "n3 is not a standby for web" in answer["warning"]
         work.await_starts("web", ["n1", "n2", "n1"])

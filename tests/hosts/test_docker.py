@@ -102,7 +102,7 @@ def test_a_stack_stays_on_one_node(site_of, compose, is_attached):
         lambda: db1.read(f"{FOLDER}/data/starts"), PATIENCE_S, "Docker to start a stray, without the disk"
     )
     wait_for(lambda: not runs_web(db1), PATIENCE_S, "the end of the stray", seen=shop.status)
-    shop.wait_for_status("polity status | grep -q 'not guarded on db1'")
+    shop.wait_for_status("polity status | grep -q 'not protected against split brain on db1'")
 
     shop.wait_for_status("polity who shop --json | grep -q 'waiting.*db1'")
     db1.do(f"docker start {WEB.replace('-q', '-aq')}")

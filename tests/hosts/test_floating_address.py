@@ -133,8 +133,8 @@ def test_a_supervisor_that_is_killed_or_frozen(site: Site, witness: Witness, nam
 def test_several_addresses_and_ipv6(site: Site) -> None:
     db1, db2, db3 = site.hosts
     add = "polity service add --ip fd00::100/64 --ip 10.0.0.102/32 --role six"
-    assert "no network card has the subnet" in db3.run(add).stderr
-    assert "a fixed address" in db3.run("polity service add --ip 10.0.0.3/24").stderr
+    assert "no network interface is in the subnet" in db3.run(add).stderr
+    assert "a static address" in db3.run("polity service add --ip 10.0.0.3/24").stderr
     site.client.ip("address add fd00::200/64 dev eth0 nodad")
     site.client.ip("neighbour add fd00::100 lladdr 02:00:00:00:00:99 nud stale dev eth0")
     for host in (db1, db2):

@@ -98,7 +98,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     install(site, "shop.service", f"[Unit]\nRequiresMountsFor=/var/data\n{SLEEPS}{steps}")
     assert "add var-data.mount shop.service --role=shop" in db1.do("polity service add shop --dry-run 2>&1")
     assert (
-        "name var-data.mount first" in db1.run("polity service add shop var-data.mount --fence none").stderr
+        "list var-data.mount first" in db1.run("polity service add shop var-data.mount --fence none").stderr
     )
     assert "1min 30s for shop.service" in add("volume var-data.mount shop --ip 10.0.0.110/24 --fence manual")
     assert "guards volume.service, var-data.mount" in db1.run("polity service add shop").stderr
@@ -111,7 +111,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     found = r"found that (/var/data is still mounted|/dev/loop\d+ of /var/data is still in use)"
     assert re.search(found, db2.run("polity doctor").stdout)
     wait_until_standing_by(db2, "shop")
-    assert wait_for_problem(site, "needs a check: db2 had it mounted while db1 had the lock")
+    assert wait_for_problem(site, "may be damaged: db2 had it mounted while the service was active on db1")
     assert "cleared on db2: it had the disk mounted" in db1.do("polity clear shop")
 
     db1.do(
@@ -125,7 +125,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
     assert db1.do("pgrep -af '^sleep 100'").split()[2::3] == ["1001"], "only users of the disk are killed"
     assert db1.run("grep -qs /var/data /proc/[0-9]*/mountinfo").returncode
     assert running(site, "shop") is db2
-    assert "needs a check" not in db1.run("polity status --all").stdout
+    assert "may be damaged" not in db1.run("polity status --all").stdout
     db2.do("systemctl start shutdown.target")
     assert (running(site, "shop"), is_mounted(db2)) == (db1, False)
     assert logged(site, "shop") == ["db1 up", "db1 down", "db2 up", "db2 down", "db1 up"]
@@ -143,7 +143,7 @@ def test_a_busy_mount_that_was_not_named_blocks_the_role_until_it_is_free(site, 
     assert answer(db3, "service unblock files --yes")["outcome"] == "not_blocked"
     user = db1.do("cd /var/files; setsid sleep 600 >/dev/null 2>&1 & echo $!")
     db3.do("polity recall files")
-    assert wait_for_problem(site, "may still be on db1: /var/files is still mounted") == 3
+    assert wait_for_problem(site, "may still be running on db1: /var/files is still mounted") == 3
     for line in ("drain db1 --force", "pause files --force"):
         assert db3.run(f"polity {line} --timeout 2").returncode == 3
     for line in ("recall", "forget", "pause", "transfer --to db2"):
@@ -158,7 +158,7 @@ def test_a_busy_mount_that_was_not_named_blocks_the_role_until_it_is_free(site, 
 def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(site, add):
     db1, db2, db3 = site.hosts
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
-    assert "may outlive its processes" in add("busy")
+    assert "may not be enough to stop it" in add("busy")
     db1.do("systemctl stop busy")
     wait_for_problem(site, "ExecStop= of busy.service has not succeeded")
     wait_for(lambda: answer(db3, "who busy")["holder"] != "db1", 30, "db1 to release the role")
@@ -234,7 +234,7 @@ def test_a_container_that_outlives_its_client_is_stopped_and_a_silent_engine_blo
     add("box")
     running(site, "inner")
     db1.do("touch /run/engine-is-down; systemctl kill --signal=KILL box")
-    wait_for_problem(site, "docker does not tell whether box runs")
+    wait_for_problem(site, "docker did not report whether box is running")
     db1.do("rm /run/engine-is-down")
     assert running(site, "inner", not_on=db1) is db2
     assert logged(site, "inner") == ["db1 up", "db1 down", "db2 up"]
@@ -277,8 +277,8 @@ def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, di
     install(site, "grown.service", f"[Unit]\nWants=var-data.mount\n{SLEEPS}")
     (line,) = re.findall("`(polity service add var-data.mount .*)`", add("grown --role big --fence none"))
     assert re.findall(r"--fence=(\w+)", line) == ["manual"]
-    assert "give --role big" in db1.run(line.replace("--role=big", "")).stderr
-    assert "must not run during this change" in db1.run(line).stderr
+    assert "use --role big" in db1.run(line.replace("--role=big", "")).stderr
+    assert "must be paused for this change" in db1.run(line).stderr
     db1.do(f"polity pause big; {line}")
     assert not is_mounted(db1)
 
@@ -329,7 +329,7 @@ def test_ties_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
     for host in (db1, db2):
         host.install(old, f"[Service]\nEnvironment=PYTHONPATH={source}\n")
         host.do(f"PYTHONPATH={source} polity service add old")
-    assert "an earlier version" in db3.run("polity service add old --fence manual").stderr
+    assert "an older version" in db3.run("polity service add old --fence manual").stderr
     db2.do(f"rm {old}; systemctl daemon-reload; systemctl restart polity-service@old")
     wait_until_standing_by(db2, "old")
     db3.do("polity transfer old --to db2")
@@ -348,9 +348,9 @@ def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_sta
     start = f"ExecStart=test -e {FED}\nExecStart=cp /proc/uptime /run/started"
     install(site, "fenced.service", f"{ONESHOT}{start}\nExecStop=test ! -e /run/stuck\n")
     db3.do("rm /etc/has-watchdog")
-    assert "before this machine is reset" in add("fenced --fence watchdog --lease 4")
+    assert "this machine is reset after about" in add("fenced --fence watchdog --lease 4")
     assert "no usable watchdog" in str(answer(db3, "service add fenced --fence watchdog")["error"])
-    wait_for_problem(site, "db3 is unfit to take fenced over: no usable watchdog device")
+    wait_for_problem(site, "db3 is not eligible to take over fenced: no usable watchdog device")
     db3.do("polity service remove fenced; ! systemctl is-active polity-watchdog")
     assert (bool(db1.read(FED)), db2.read(FED)) == (True, "")
 
@@ -373,7 +373,7 @@ def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
     done = db1.run("polity drain")
     cause = "proxy.service did not start: ExecStartPre=test ended with 1"
     assert (done.returncode, f"{cause}. proxy is up again on db1" in done.stderr) == (3, True), done
-    wait_for_problem(site, f"db2 is unfit to take proxy over: its last start has failed: {cause}")
+    wait_for_problem(site, f"db2 is not eligible to take over proxy: its last start failed: {cause}")
     listed = {
         it["node"]: (it["members"], it["phase"])
         for it in answer(db3, "service list")["services"]
@@ -383,7 +383,7 @@ def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
     assert db3.run("polity transfer proxy --to db2 --until-up").returncode == 3
     db2.do("rm /run/typo; polity transfer proxy --to db2 --until-up")
     db2.run("touch /run/typo; timeout 20 systemctl restart proxy")
-    wait_for_problem(site, "db2 is unfit to take proxy over")
+    wait_for_problem(site, "db2 is not eligible to take over proxy")
 
 
 def test_a_reload_fails_if_the_file_has_an_error(site):

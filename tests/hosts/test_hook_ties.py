@@ -19,6 +19,8 @@ def test_a_group_moves_and_raises_no_alarm(new_site):
     wait_for(lambda: db3.run("polity status --strict").returncode == 0, 60, "a green status")
     assert [it["role"] for it in answer(db1, "service list")["services"]] == ["web"]
     done = db1.run("polity drain", timeout_s=120)
-    assert (done.returncode, "db2 has started web, but sends no report" in done.stderr) == (0, True), done
+    assert (done.returncode, "db2 has started web but sends no status report" in done.stderr) == (0, True), (
+        done
+    )
     has_all = "systemctl is-active web && ip address | grep 10.0.0.100/"
     assert [host.run(has_all).returncode == 0 for host in (db1, db2)] == [False, True]

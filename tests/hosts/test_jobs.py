@@ -123,7 +123,9 @@ def test_a_cold_backup_keeps_the_role_unless_it_leaves_the_service_stopped(site:
     script = "systemctl stop db; test ! -e /tmp/broken || exit 7; sleep 2; polity status; systemctl start db"
     db1.do(f"polity job add cold {NEVER} --with db --shell '{script}'")
     term = answer(db3, "who", "db")["term"]
-    assert "db is stopped on db1, while a job" in db1.do("polity job run cold; systemctl is-active db")
+    assert "db is stopped on db1 while one of its jobs" in db1.do(
+        "polity job run cold; systemctl is-active db"
+    )
     assert answer(db3, "who", "db")["term"] == term
 
     assert db1.run("touch /tmp/broken; polity job run cold").returncode == 7

@@ -88,7 +88,7 @@ def test_a_followers_daemon_is_refused_too(host):
     host.install("/etc/systemd/system/front.service", "[Service]\nExecStart=sleep infinity\n")
     host.install("/etc/systemd/system/follower.service", f"{bound}[Service]\n{settings}\n")
     host.do("systemctl start follower")
-    assert "name follower.service as a member" in host.run("polity service add front").stderr
+    assert "list follower.service in `polity service add`" in host.run("polity service add front").stderr
 
 
 def test_sessions_are_watched_and_ended_with_their_services(host):
@@ -138,5 +138,9 @@ def test_a_daemon_that_has_lost_the_mark_shows_in_the_status_and_is_no_crash(hos
     settings = f"{DAEMON}ExecStart=env -i su - app -c 'worker bare'"
     host.install("/etc/systemd/system/bare.service", f"[Service]\n{settings}\n")
     host.do("polity service add bare; systemctl daemon-reload")
-    wait_for(lambda: "bare is not guarded" in host.run("polity status").stdout, 60, "the error")
+    wait_for(
+        lambda: "bare is not protected against split brain" in host.run("polity status").stdout,
+        60,
+        "the error",
+    )
     assert "no process left" not in host.do("polity log bare")

@@ -24,7 +24,11 @@ def test_it_frees_its_work_lock_once_it_has_found_the_voters(new_site):
         for host in (witness, standby):
             stage.site.cut(host)
         stage.site.plug_in(holder)
-        wait_for(lambda: "stands for" in holder.property("polity-service@web", "StatusText"), 60, "a standby")
+        wait_for(
+            lambda: "requests the role" in holder.property("polity-service@web", "StatusText"),
+            60,
+            "a standby",
+        )
         for host in (witness, standby):
             stage.site.heal(host)
         wait_for(lambda: witness.run("polity status").returncode == 0, 180, "the end of the block")

@@ -270,7 +270,7 @@ def test_seats_and_a_unit_without_processes(site: Site) -> None:
     assert "mark.service may run only" in third.run("polity doctor").stdout
     third.do("systemctl stop polity-service@mark")  # it would repair the files
     third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl revert mark")
-    assert "can run without its role" in third.run("polity doctor").stdout
+    assert "can start even when this node does not hold the role" in third.run("polity doctor").stdout
     on_all(site, "polity service remove mark")
 
 
@@ -333,7 +333,7 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
     for words, code, complaint in [
         ("missing", 2, "there is no unit file missing.service"),
         ("hidden", 2, "is masked"),
-        ("old", 2, "runs under a role already"),
+        ("old", 2, "already runs under a role"),
         ("job", 2, "is a job"),
         ("serf", 2, "polity itself starts only after"),
         ("early", 2, "polity itself starts only after"),

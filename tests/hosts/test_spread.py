@@ -65,7 +65,7 @@ def test_a_rebalance_on_a_node_that_has_just_booted_knows_the_standbys(site):
 def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_service_away(site):
     db1, db2, db3 = site.hosts
     install(site, ["web"])
-    assert "no node is called db7" in answer(db1, "service add web --prefer db7")["error"]
+    assert "there is no node named db7" in answer(db1, "service add web --prefer db7")["error"]
     db1.do("systemctl start web")  # it is adopted away from its home
     for host in site.hosts:
         add(host, ["web"], "--prefer db2")
@@ -84,7 +84,10 @@ def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_servi
     failed = answer(db2, "rebalance")
     assert (failed["outcome"], failed["exit_code"]) == ("incomplete", 3)
     assert "web is up again on" in failed["error"]
-    assert "cannot go home to db3: it is unfit" in answer(db2, "rebalance")["notes"]["web"]
+    assert (
+        "cannot move to its preferred node db3: it is not eligible"
+        in answer(db2, "rebalance")["notes"]["web"]
+    )
 
     db3.do(f"rm {UNITS}/web.service.d/broken.conf; systemctl daemon-reload; polity clear --node db3 web")
     wait_until_standing_by(db3, "web")

@@ -93,12 +93,19 @@ def test_what_it_cannot_repair_reaches_the_status(site):
     db1, db2, db3 = site.hosts
     db1.do("systemctl mask helper")
     db2.do("systemctl mask pg")
-    wait_for_problem(site, "db2 is unfit to take db over: pg.service is masked")
-    wait_for_problem(site, "on db1 has a flaw: pg.service requires helper.service, which is masked")
+    wait_for_problem(site, "db2 is not eligible to take over db: pg.service is masked")
+    wait_for_problem(site, "has a setup problem on db1: pg.service requires helper.service, which is masked")
     db1.do("systemctl unmask helper")
     db2.install(f"{UNITS}/pg.service.d/zzz.conf", "[Unit]\nConditionHost=\n")
     db2.do("systemctl unmask pg")
-    assert wait_for_problem(site, "db is not guarded on db2: pg.service can run without its role") != 0
+    assert (
+        wait_for_problem(
+            site,
+            "db is not protected against split brain on db2: pg.service can start even when "
+            "this node does not hold the role",
+        )
+        != 0
+    )
     db2.do(f"rm {UNITS}/pg.service.d/zzz.conf; systemctl daemon-reload")
     wait_for(lambda: db3.run("polity status --strict").returncode == 0, 60, "a green status", seen=db2.log)
 
@@ -133,8 +140,8 @@ def test_order_and_role_of_a_line_can_change(site):
     add = "polity service add --ip 10.0.0.121/24"
     for host in (db2, db3):
         host.do(f"{add} one two last --role before")
-    assert "name two.service first" in db3.run(f"{add} one last two --role before").stderr
-    assert "still before on db2" in db3.run(f"{add} two one last --role after").stderr
+    assert "list two.service first" in db3.run(f"{add} one last two --role before").stderr
+    assert "still called before on db2" in db3.run(f"{add} two one last --role after").stderr
     assert "db3 holds after" in db3.do(f"polity pause before; {add} two one last --role after")
     for host in (db2, db3):
         host.do("polity service remove one")

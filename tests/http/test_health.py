@@ -38,7 +38,10 @@ def healthy(folder):
     settings = Settings("", None, str(folder), "polity", None)
     reports = board.ReportStore()
     check = Health(reports)
-    assert asyncio.run(error_of(check)) == "the voter has not begun to answer: the agent waits for Serf"
+    assert (
+        asyncio.run(error_of(check))
+        == "the voter has not started yet: `polity agent` is waiting for the Serf agent"
+    )
     with closing(Ledger.open(ledger_path(str(folder), "polity", "n1"), "n1")):
         thread = start_thread(
             "inspector", Inspector(reports, settings, "n1", lambda: settings).run, stop := Stop()

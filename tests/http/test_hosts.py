@@ -62,5 +62,5 @@ def test_the_service_names_the_setting_to_the_client_and_in_the_log(tmp_path, ca
         service.stop()
         thread.join(5)
     assert status == 403
-    assert "'other.example' is not known here. If it is yours, add it to `hosts`" in body
+    assert "'other.example' is not allowed. If it is yours, add it to `hosts`" in body
     assert body.strip() in caplog.text

@@ -105,7 +105,7 @@ def test_a_holder_without_a_quorum_gives_up_and_clients_do_not_wait_again(web, c
             503,
             None,
             None,
-            "cannot tell who holds web: no quorum",
+            "cannot determine who holds web: no quorum",
         )
 
 

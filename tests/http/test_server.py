@@ -17,7 +17,7 @@ from polity_cli.http import server
 from polity_cli.http.server import HttpResponse
 from tests.http.servers import ask, blocking_route, receive_all, running, send, serving
 
-NOT_HTTP = "the first line is not that of an HTTP/1.1 request\n"
+NOT_HTTP = "invalid HTTP/1.1 request line\n"
 
 
 def fail():
@@ -69,17 +69,17 @@ def request(line, *headers):
         ("GET /role/é", 200, "'é'"),
         ("GET HTTPS://here:1/role/a?b", 200, "'a'"),
         ("GET /role/", 200, "''"),
-        ("GET /role", 404, "there is nothing here\n"),
-        ("GET /health/x", 404, "there is nothing here\n"),
-        ("GET //", 404, "there is nothing here\n"),
-        ("POST /", 405, "POST is not possible: this only answers GET, HEAD, OPTIONS\n"),
+        ("GET /role", 404, "not found\n"),
+        ("GET /health/x", 404, "not found\n"),
+        ("GET //", 404, "not found\n"),
+        ("POST /", 405, "POST is not allowed; use one of GET, HEAD, OPTIONS\n"),
         ("nonsense", 400, NOT_HTTP),
         ("GET ", 400, NOT_HTTP),
-        ("GET http://[here", 400, "the address is not valid\n"),
-        ("GET /role/%ff", 400, "the path is not in UTF-8\n"),
-        ("GET /bug", 500, "polity has failed; its log says why\n"),
+        ("GET http://[here", 400, "invalid URL\n"),
+        ("GET /role/%ff", 400, "the path is not valid UTF-8\n"),
+        ("GET /bug", 500, "internal error; see the log of `polity agent`\n"),
         ("GET /thread", 200, "late"),
-        ("GET /thread-bug", 500, "polity has failed; its log says why\n"),
+        ("GET /thread-bug", 500, "internal error; see the log of `polity agent`\n"),
     ],
 )
 def test_responses(address, line, status, body):

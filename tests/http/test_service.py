@@ -68,7 +68,7 @@ def test_one_node_says_that_it_holds_a_role(cluster):
     wait_for(lambda: ask(n2, "/ready")[0] == 503, 10, "n2 to miss the quorum")
     status, data = ask(n2, "/role/cl%C3%A9")
     assert (status, data["holder"]) == (503, None)
-    assert data["error"].startswith("cannot tell who holds clé: ")
+    assert data["error"].startswith("cannot determine who holds clé: ")
     assert "are needed; no answer from n1" in data["error"]
     assert ask(n2, "/health") == (200, {"ok": True, "error": ""})
 

@@ -93,10 +93,10 @@ def test_the_page_shows_idle_roles_and_waiters(show):
     assert browser.run("document.querySelector('#state').className") == "trouble"
     assert browser.run("document.title") == "Work is not being done: web · polity"
     assert texts(browser, "#problems li") == ["<i>web</i> is idle\nsee polity log web"]
-    assert texts(browser, ".holder") == ["n2 10.0.0.2\nno run works there\nterm 1", "n2 10.0.0.2"]
+    assert texts(browser, ".holder") == ["n2 10.0.0.2\nnot running there\nterm 1", "n2 10.0.0.2"]
     assert texts(browser, ".waiting") == ["n1", "<b>n3</b>, n4, n5, n6, n7 and 2 more"]
     assert texts(browser, ".help") == [
-        "Start polity run on n2, or free the role from any node:\npolity recall '<i>  `a`'"
+        "Start polity run on n2, or release the role from any node:\npolity recall '<i>  `a`'"
     ]
     for width in (1400, 390):
         browser.emulate(width=width)
@@ -121,7 +121,7 @@ def test_services_and_jobs_have_tables_of_their_own_with_causes_in_full(show, tm
     assert names == [["web"], ["backup", "added"], ["lock"]]
     assert texts(browser, "#services td")[1:] == [
         "n2 10.0.0.2\nn1 10.0.0.1\n2 of 3 seats",
-        "none\nunfit: n3\ndrained: n4",
+        "none\nnot eligible: n3\ndrained: n4",
         "\n".join(web.members),
     ]
     assert texts(browser, "#jobs .state") == ["failed\n2 failures in a row", "has not run yet"]
@@ -144,11 +144,12 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
     electorate = STATUS["electorate"] | {"voters": voters, "has_quorum": False}
     browser = show(electorate=electorate, nodes=nodes, work=Work().data())
     assert texts(browser, "#detail") == [
-        "n3 does not answer. n1 cannot write, and does not count. Without a quorum, all work stops."
+        "n3 is not responding. n1 cannot write to disk, and so cannot vote. "
+        "Without a quorum, all services and jobs stop."
     ]
     assert texts(browser, "#voters .accent")[0] == "n1 10.0.0.1 cannot write"
     assert texts(browser, "#nodes li") == [
-        "No report from n4: disk, clock and starts are not known there.",
+        "No status report from n4, so disk, clock and startup problems there cannot be detected.",
         "Versions differ: 1.0 on n1; 1.1 on n2.",
     ]
 
@@ -157,14 +158,14 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
 def test_the_page_says_once_that_the_next_failure_stops_all_work(show):
     work = Work(list(judge_voters(VoterHealth(3, 0, "start n3")))).data()
     browser = show(work=work, electorate=STATUS["electorate"] | {"may_fail": 0})
-    assert texts(browser, "#detail") == ["n3 does not answer."]
-    assert texts(browser, "#state")[0].count("all work stops") == 1
-    assert "all work stops" in texts(browser, "#problems .warning")[0]
+    assert texts(browser, "#detail") == ["n3 is not responding."]
+    assert texts(browser, "#state")[0].count("all services and jobs stop") == 1
+    assert "all services and jobs stop" in texts(browser, "#problems .warning")[0]
 
 
 @pytest.mark.slow
 def test_columns_have_visible_headings(show):
-    headings = ["Role", "Held by", "Standing by", "Term", "Since", "Why"]
+    headings = ["Role", "Holder", "Standbys", "Term", "Since", "Reason"]
     browser = show(roles=[ROW | {"holder": "constructor"}])
     on_top = """[...document.querySelectorAll('.roles thead th')].map((it) => it.getBoundingClientRect())
         .map((box) => document.elementFromPoint(box.x + 5, box.y + 5).innerText)"""
@@ -182,7 +183,7 @@ def test_the_legend_explains_each_mark_and_no_two_look_alike(show):
     browser = show(slots=[run | {"attempt": 1, "fate": fate, "exit_code": code} for fate, code in fates])
     shapes = """[...document.querySelectorAll('{} .mark')].map((mark) => getComputedStyle(mark))
         .map((it) => [it.backgroundColor.startsWith('rgba'), it.borderStyle, it.transform].join())"""
-    assert texts(browser, "#legend li") == ["done", "running", "failed", "cut off", "end unknown"]
+    assert texts(browser, "#legend li") == ["done", "running", "failed", "interrupted", "result unknown"]
     assert browser.run(shapes.format("#slots")) == browser.run(shapes.format("#legend"))
     assert len(set(browser.run(shapes.format("#legend")))) == len(fates)
 
@@ -193,9 +194,9 @@ def test_a_change_is_a_sentence(show):
     pairs = ((None, "n1"), ("n1", "n2"), ("n2", "n2"), ("n2", None))
     browser = show(changes=[change | {"previous_holder": old, "holder": new} for old, new in pairs])
     assert [text.splitlines()[0] for text in texts(browser, "#changes li")] == [
-        "web went to n1",
-        "web went from n1 to n2",
-        "web went to n2 again",
+        "web was acquired by n1",
+        "web moved from n1 to n2",
+        "web was acquired by n2 again",
         "web is no longer held by n2",
     ]
 
@@ -204,10 +205,14 @@ def test_a_change_is_a_sentence(show):
 @pytest.mark.parametrize(
     ("answers", "words"),
     [
-        ("n1", "Either n2 and n3 are down, or n1 itself is cut off and the others carry on without it. The"),
-        ("n2", "Either n3 is down, or n1 itself is cut off. The"),
+        (
+            "n1",
+            "Either n2 and n3 are down, or n1 itself is partitioned and the cluster continues "
+            "without it. The",
+        ),
+        ("n2", "Either n3 is down, or n1 itself is partitioned. The"),
         ("n2 n3", "The roles below"),
-        (None, "Either the voters are down, or n1 itself is cut off and"),
+        (None, "Either the voters are down, or n1 itself is partitioned and"),
     ],
 )
 def test_without_a_quorum_the_page_blames_no_holder(show, answers, words):

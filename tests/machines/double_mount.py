@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.machines.trial import Trial
 
-_WARNING = "a pause of this virtual machine"
-_ERROR = "needs a check"
+_WARNING = "pausing this virtual machine"
+_ERROR = "may be damaged"
 
 
 class Unreserved(Trial):

@@ -159,9 +159,9 @@ def fence_trial(trial: Trial) -> None:
     assert "is not drained" in db1.do(f"! {test} --yes")
     db1.do(f"{drain}; modprobe --remove i6300esb")
     assert "(iTCO_wdt) did not reset the machine" in db1.do(f"! {test} --yes")
-    assert "may be no fence" in db1.do("! polity service add --ip 10.0.0.101/24 --fence watchdog")
+    assert "may not work as a fence" in db1.do("! polity service add --ip 10.0.0.101/24 --fence watchdog")
     db1.do("systemctl daemon-reload")
-    trial.wait(lambda: "may be no fence" in trial.site.try_polity("status").stdout, "the warning")
+    trial.wait(lambda: "may not work as a fence" in trial.site.try_polity("status").stdout, "the warning")
     trial.holder = db1
     trial.start_clock()
     db1.do(f"modprobe i6300esb; systemd-run {test} --yes")

@@ -119,14 +119,14 @@ class Mirror(PostgreSQL):
         self.ride_out(lambda: machine.do(unbind), f"has lost its disk on {machine.name}")
 
     def lose_link(self) -> None:
-        self.ride_out(lambda: self.holder.cut_cable(LINK), f"only current copy is on {self.holder.name}")
+        self.ride_out(lambda: self.holder.cut_cable(LINK), f"only up-to-date copy is on {self.holder.name}")
 
     def expect_no_drain(self, machine: Machine) -> None:
-        assert "only current copy" in self.site.try_polity(f"drain {machine.name} --timeout 8").stderr
+        assert "only up-to-date copy" in self.site.try_polity(f"drain {machine.name} --timeout 8").stderr
 
 
 def standby_loses_power(trial: Mirror) -> None:
-    trial.ride_out(trial.standby.pull_plug, "is broken")
+    trial.ride_out(trial.standby.pull_plug, "is degraded")
 
 
 def witness_loses_power(trial: Mirror) -> None:
@@ -222,7 +222,7 @@ def _begin_slow_resync(trial: Mirror) -> None:
     for machine in trial.site.machines:  # they swap their rates when they connect
         machine.do("drbdsetup disk-options 0 --c-max-rate=250k")
     trial.holder.mend_cable(LINK)
-    trial.expect_problem("is catching up")
+    trial.expect_problem("is resyncing")
     trial.wait(lambda: trial.mirror()["percent"] > 5, "some progress")
     trial.standby.do("grep SyncTarget /proc/drbd")
 
@@ -232,11 +232,11 @@ def page_metrics_and_messages(trial: Mirror) -> None:
     trial.wait(lambda: monitoring.synced_ratio() == 1, "the metric of a whole mirror")
     trial.lose_link()
     trial.wait(lambda: monitoring.synced_ratio() == 0, "the metric of a broken mirror")
-    monitoring.expect_on_page(f"is broken.*only current copy is on {trial.holder.name}", "broken.png")
+    monitoring.expect_on_page(f"is degraded.*only up-to-date copy is on {trial.holder.name}", "broken.png")
     monitoring.expect_message("WARN.* mirror r0 of db is broken")
     _begin_slow_resync(trial)
     trial.wait(lambda: 0.05 < monitoring.synced_ratio() < 0.99, "the metric of a resync")
-    monitoring.expect_on_page(r"is catching up on db.: \d+% done", "resync.png")
+    monitoring.expect_on_page("is resyncing to db.: \\d+% done", "resync.png")
     trial.site.on_both(lambda machine: machine.do("drbdadm adjust r0"))
     monitoring.expect_message("OK.* mirror r0 of db")
     trial.wait(lambda: monitoring.synced_ratio() == 1, "the metric of a whole mirror")
@@ -288,12 +288,12 @@ def accepted_loss(trial: Mirror) -> None:
     mirrored = trial.client.confirmed()
     trial.lose_link()
     (accept,) = recipe_pages.commands(trial.page, "Accept a loss")
-    assert "may still run" in trial.standby.do(f"! {accept} --yes")
+    assert "may still be running" in trial.standby.do(f"! {accept} --yes")
     trial.holder.pull_plug()
     trial.standby.do("drbdadm outdate r0")  # as after a shutdown
     trial.expect_block()
     trial.client.given_up |= trial.client.confirmed() - mirrored
-    assert f"all that {trial.holder.name} has written" in trial.standby.do(f"! {accept}")
+    assert f"all data that {trial.holder.name} has written" in trial.standby.do(f"! {accept}")
     trial.standby.do(f"{accept} --yes")
     trial.expect_take_over()
     trial.holder.mend_cable(LINK)

@@ -57,7 +57,7 @@ def pause(trial: SAN) -> None:
         trial.holder.resume()
         trial.expect_stop()
     assert "reservation conflict" in trial.holder.do("dmesg"), "the woken machine has tried no write"
-    assert "needs a check" not in trial.status()
+    assert "may be damaged" not in trial.status()
 
 
 def wrong_unblock(trial: SAN) -> None:
@@ -145,7 +145,7 @@ def lost_path_at_take_over(trial: Multipath) -> None:
 
 def fence_trial(trial: SAN) -> None:
     assert "refuses writes" in trial.standby.do("polity service test-fence")
-    assert "nothing was tried" in trial.holder.do("! polity service test-fence")
+    assert "the fence was not tested" in trial.holder.do("! polity service test-fence")
 
 
 def broken_fence_trial(trial: SAN) -> None:
@@ -154,7 +154,7 @@ def broken_fence_trial(trial: SAN) -> None:
     trial.site.polity(f"pause {trial.role} --timeout 300")
     trial.persist(trial.standby, "--out --register-ignore --param-sark=1")
     before = hashlib.sha256(disk.read_bytes()).digest()
-    assert "does not refuse" in trial.standby.do("! polity service test-fence")
+    assert "still accepts writes from" in trial.standby.do("! polity service test-fence")
     assert hashlib.sha256(disk.read_bytes()).digest() == before, "the trial has changed the disk"
     trial.site.polity(f"resume {trial.role}")
 
@@ -174,7 +174,10 @@ def unsuitable_disks(trial: SAN) -> None:
     machine = trial.standby
     machine.do("modprobe scsi_debug; udevadm settle")
     without_reservations = machine.do("ls /dev/disk/by-id/scsi-333333*").strip()
-    refusals = {"/dev/vdc": "no SCSI disk", without_reservations: "no persistent reservations"}
+    refusals = {
+        "/dev/vdc": "not a SCSI disk",
+        without_reservations: "does not support SCSI persistent reservations",
+    }
     for device, words in refusals.items():
         machine.write("/run/systemd/system/opt.mount", f"[Mount]\nWhat={device}\nWhere=/opt\n".encode())
         answer = machine.do(

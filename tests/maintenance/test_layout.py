@@ -62,20 +62,20 @@ STUCK = {
     "that node is drained": lambda world: world.hold(mark_of("n1"), "n1"),
     "it is blocked": lambda world: world.report("n3", phase=Phase.BLOCKED, why="busy"),
     "it is blocked ": lambda world: world.hold(lock_of("web"), "gone"),
-    "the job dump runs with it": lambda world: world.hold("dump", "n1", LEASED),
-    "that node holds it without a run": lambda world: world.hold("web", "n1"),
+    "its job dump is running": lambda world: world.hold("dump", "n1", LEASED),
+    "that node holds the role, but is not running the service": lambda world: world.hold("web", "n1"),
     "it is not up": lambda world: world.report("n1", phase=Phase.STARTING, phase_s=LONGEST_START_S),
     "it is not up ": lambda world: world.report("n1", phase=Phase.ENDED),
 }
 UNABLE = {
     "it is down": lambda world: world.status.update(n2="failed"),
-    "Serf knows no such node": lambda world: world.status.pop("n2"),
+    "it is not a member of the Serf cluster": lambda world: world.status.pop("n2"),
     "it is drained": lambda world: world.hold(mark_of("n2"), "n2"),
-    "it is unfit, because its last start has failed": lambda world: world.report("n2", failure="exit 1"),
-    "it is unfit, because full": lambda world: world.nodes.update(n2=NodeReport(write_error="full")),
-    "it lacks the job dump": lambda world: world.jobs.update(n2=WorkReport("other")),
-    "it does not stand by": lambda world: world.priorities.pop("n2"),
-    "it does not stand by ": lambda world: world.report("n2", phase=Phase.ENDED),
+    "it is not eligible, because its last start failed": lambda world: world.report("n2", failure="exit 1"),
+    "it is not eligible, because full": lambda world: world.nodes.update(n2=NodeReport(write_error="full")),
+    "it does not have the job dump": lambda world: world.jobs.update(n2=WorkReport("other")),
+    "it is not a standby": lambda world: world.priorities.pop("n2"),
+    "it is not a standby ": lambda world: world.report("n2", phase=Phase.ENDED),
 }
 
 
@@ -114,7 +114,7 @@ def test_a_home_that_cannot_take_over_is_no_target(why):
     UNABLE[why](world)
     found = world.look()
     assert found.options == options("n3")
-    assert found.notes["web"].startswith(f"cannot go home to n2: {why.strip()}")
+    assert found.notes["web"].startswith(f"cannot move to its preferred node n2: {why.strip()}")
 
 
 def test_nodes_that_name_different_homes_give_the_service_none():
@@ -122,7 +122,7 @@ def test_nodes_that_name_different_homes_give_the_service_none():
     world.report("n3", prefer="n3")
     found = world.look()
     assert found.options == options("n2", "n3")
-    assert "differ in --prefer (n2, n3)" in found.notes["web"]
+    assert "disagree on --prefer (n2, n3)" in found.notes["web"]
 
 
 def test_only_its_home_takes_a_service_to_a_worse_priority():

@@ -90,7 +90,7 @@ def test_a_transfer_beside_a_pin_is_unknown_while_the_holder_is_silent(cluster):
 def test_a_service_that_is_paused_or_moving_needs_a_standby_too(cluster, holder):
     n1 = cluster.session("n1")
     n1.transfer("db", holder, anew=True)
-    with pytest.raises(BadInput, match="no run stands by for db on n3"):
+    with pytest.raises(BadInput, match="n3 is not a standby for db"):
         Transfer(TransferRequest("n3")).attempt(n1, "db", deadline=soon())
 
 

@@ -66,7 +66,7 @@ def test_the_settings_of_the_recipe_are_admitted(texts, source):
 @pytest.mark.parametrize(
     ("text", "old", "new", "words"),
     [
-        ("dump", "fencing  ", "# ", "lacks `disk { fencing resource-and-stonith; }`"),
+        ("dump", "fencing  ", "# ", "is missing `disk { fencing resource-and-stonith; }`"),
         ("dump", "/usr/bin/", "/gone/", 'handlers { fence-peer "/usr/bin/polity service fence-peer"; }'),
         (
             "dump",
@@ -78,10 +78,10 @@ def test_the_settings_of_the_recipe_are_admitted(texts, source):
         ("show", "resource-and-stonith", "dont-care", "DRBD runs r0 without"),
         ("dump", "on db2", "on db3 { } on db2", "two hosts"),
         ("dump", "internal", "/dev/sdc", "meta-disk internal"),
-        ("dump", "on db1", "on db4", "no resource of DRBD has /dev/drbd0"),
+        ("dump", "on db1", "on db4", "no DRBD resource defines /dev/drbd0"),
         ("status", "8.4.11", "9.2.5", "the kernel has 9.2.5"),
         ("sources", "drbd0", "drbd0 /dev/drbd1", "one /dev/drbdN"),
-        ("sources", "drbd0", "data/srv", "directly below"),
+        ("sources", "drbd0", "data/srv", "directly on one"),
     ],
 )
 def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words):
@@ -95,7 +95,7 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
 def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkeypatch):
     tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
     monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
-    with pytest.raises(Unfit, match="would stop the work on db1"):
+    with pytest.raises(Unfit, match="would stop the service on db1"):
         check_new_half(SimpleNamespace(node="db1"), mirror().resource())
     texts["status"] = STATUS.replace("Primary/Secondary", "Secondary/Primary")
     check_new_half(SimpleNamespace(node="db1"), mirror().resource())
@@ -129,12 +129,12 @@ def test_the_last_removal_warns_of_frozen_writes(texts, monkeypatch, tmp_path):
     monkeypatch.setattr(disk_fence, "session_for", nullcontext)
     monkeypatch.setattr(disk_fence, "_why_keep", lambda *_: "")
     news = disk_fence.leave(None, Definition("db", ("srv.mount",), fence="disk"), had_fence=True)
-    assert "may freeze its writes when the link fails: DRBD still asks polity" in news
+    assert "may freeze its writes when the link fails: DRBD keeps calling polity" in news
 
 
 def test_a_primary_without_its_peer_is_not_adopted(texts):
     texts["status"] = STATUS.replace("SyncSource", "WFConnection")
-    with pytest.raises(Unfit, match="cannot tell whether that copy is current"):
+    with pytest.raises(Unfit, match="cannot verify that this copy is up to date"):
         mirror().admit("db1")
 
 
@@ -151,7 +151,7 @@ def test_a_role_and_its_resource_have_the_same_names_on_all_nodes():
     check_name("db", "r0", ties)
     check_name("mail", "r1", ties)
     for role, resource in (("db", "r1"), ("mail", "r0")):
-        with pytest.raises(BadInput, match="db has the mirror r0 on db2"):
+        with pytest.raises(BadInput, match="db uses the DRBD resource r0 on db2"):
             check_name(role, resource, ties)
 
 

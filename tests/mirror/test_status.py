@@ -50,7 +50,7 @@ def test_a_whole_mirror_is_no_problem():
 @pytest.mark.parametrize(
     ("half", "words", "ratio"),
     [
-        (ALONE, "is broken", 0),
+        (ALONE, "is degraded", 0),
         (WHOLE._replace(peer_disk=DISKLESS), "has a disk only on db1", 0),
         (WHOLE._replace(peer_disk=INCONSISTENT, synced_percent=40), "40% done", 0.4),
     ],
@@ -71,7 +71,7 @@ def test_a_copy_is_catching_up_until_it_could_take_over():
     (problem,) = judged(
         service(held("db1")), db1=holder, db2=report("standby", synced, Current.BOTH)
     ).problems
-    assert "is catching up on db2: 99% done" in problem.text
+    assert "is resyncing to db2: 99% done" in problem.text
     proven = report("standby", synced._replace(was_proven=True), Current.BOTH)
     assert not judged(service(held("db1")), db1=holder, db2=proven).problems
 
@@ -109,7 +109,7 @@ def test_a_stale_copy_blocks_the_role_only_once_the_holder_is_known_to_be_gone()
     assert judged(service(held("db1"), waiting=()), db2=stale).level == "warning"
     work = judged(service(held("db1"), waiting=(), idle="lease_over"), db2=stale)
     assert [problem.kind for problem in work.problems] == ["blocked", "degraded_mirror"]
-    assert f"only db1 has had a current copy of r0 since {utc(NOW - 60)}" in work.problems[0].text
+    assert f"db1 has had the only up-to-date copy of r0 since {utc(NOW - 60)}" in work.problems[0].text
 
 
 def test_the_hint_for_a_loss_names_the_node_with_the_better_copy():
@@ -130,7 +130,7 @@ def test_a_drain_notices_a_mirror_that_has_broken_meanwhile(monkeypatch):
     monkeypatch.setattr(node_checks, "read_view", lambda *_, **__: View(reports={"db1": current}))
     monkeypatch.setattr(node_checks, "check_dispensable", lambda *_: None)
     monkeypatch.setattr(node_checks.NodeChecks, "_needed_for_quorum", lambda *_: None)
-    assert "only current copy" in str(node_checks.NodeChecks("db1", None).to_switching_off(None, {}))
+    assert "only up-to-date copy" in str(node_checks.NodeChecks("db1", None).to_switching_off(None, {}))
 
 
 def test_a_rescue_makes_the_mark_unknown():

@@ -74,14 +74,14 @@ def test_a_message_that_is_refused_as_too_long_is_shortened(limit, code, tries, 
 
 
 def test_a_receiver_that_refuses_every_version_has_no_message():
-    with receiver(lambda _: 400) as server, pytest.raises(DeliveryFailed, match="answers 400"):
+    with receiver(lambda _: 400) as server, pytest.raises(DeliveryFailed, match="returned HTTP 400"):
         send(url=server.url)
     assert len(server.requests) == 2
 
 
 @pytest.mark.parametrize("code", [302, 404, 500])
 def test_only_2xx_is_a_delivery(code):
-    with receiver(lambda _: code) as server, pytest.raises(DeliveryFailed, match=f"answers {code}"):
+    with receiver(lambda _: code) as server, pytest.raises(DeliveryFailed, match=f"returned HTTP {code}"):
         send(url=server.url)
     assert len(server.requests) == 1
 

@@ -132,7 +132,7 @@ def test_a_lost_quorum_is_told_once_and_is_no_all_clear():
     assert world.run(16) == world.run(200) == ["FAIL", "FAIL"]
     world.start("n1", "n2", "n3")
     assert world.run(60) == ["FAIL", "FAIL", "OK"]
-    assert "a quorum answers" in world.messages[2].subject
+    assert "the quorum is restored" in world.messages[2].subject
 
 
 def test_a_silent_node_is_no_all_clear_for_its_disk():
@@ -167,7 +167,7 @@ def test_a_take_over_is_told_once_and_frequent_ones_are_damped():
     for term in range(5, 20, 2):
         world.show(20, take_overs=moved(world, term))
     assert world.told == ["MOVED"] * 3
-    assert "not reported" in world.messages[-1].text
+    assert "will not be reported" in world.messages[-1].text
 
 
 def test_the_leader_may_die_at_any_moment():

@@ -58,16 +58,18 @@ def running(folder, *, votes=True, **table):
         thread.join(0.2)
 
 
-@pytest.mark.parametrize("cause", ["serf is away", "the read hangs", "log has the error"])
+@pytest.mark.parametrize(
+    "cause", ["serf is away", "reading the status timed out", "an unexpected error occurred"]
+)
 def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path, monkeypatch, hang, cause):
     monkeypatch.setattr(service.files, "replace", hang)
-    monkeypatch.setattr(status_reader, "_HUNG_S", 30 if "hangs" in cause else float("inf"))
+    monkeypatch.setattr(status_reader, "_HUNG_S", 30 if "timed out" in cause else float("inf"))
     if "serf" not in cause:
-        monkeypatch.setattr(Status, "read", hang if "hangs" in cause else Mock(side_effect=KeyError))
+        monkeypatch.setattr(Status, "read", hang if "timed out" in cause else Mock(side_effect=KeyError))
     with receiver() as server, running(tmp_path, url=server.url, heartbeat_url=server.url):
         until(lambda: server.requests, "a message")
     (request,) = server.requests
-    assert all(it in request.body.decode() for it in ("FAIL n1 cannot tell", cause, "#no_status"))
+    assert all(it in request.body.decode() for it in ("FAIL n1 cannot check", cause, "#no_status"))
 
 
 def leave_untold(folder, count):
@@ -101,7 +103,7 @@ def test_a_thread_that_hangs_leaves_the_lead_to_others_and_shows_in_the_report(t
         answer = made.topics[peers.TOPIC].answer
         until(lambda: answer({}).get("card", {}).get("leads"), "the node to lead")
         sessions.side_effect = hang
-        until(lambda: answer({}) == {} and "hangs" in made.error(), "the node to fall silent")
+        until(lambda: answer({}) == {} and "is stuck" in made.error(), "the node to fall silent")
 
 
 def test_a_missing_file_shows_before_any_message_is_due(tmp_path):

@@ -78,7 +78,9 @@ def test_three_seats_and_a_dead_voter_never_cost_the_quorum(site_of: Callable[[i
         site.pull_plug(db3)
         for host in (db1, db2):
             host.do("systemctl start --no-block reboot-in-turn")
-            wait_until_said(site, "the other voters are too few for a quorum, db3 does not answer", host)
+            wait_until_said(
+                site, "too few other voters are available for a quorum, db3 does not answer", host
+            )
         assert (power.rebooted, drained(db1)) == ([], {})
         site.plug_in(db3)
         db3.do("systemctl start --no-block reboot-in-turn")
@@ -152,7 +154,7 @@ def test_a_drain_of_somebody_else_stays_and_a_failed_drain_is_undone(site: Site,
     host.do("polity elect fixed")  # a drain refuses such a role
     holder.do("polity resign reboot")
     wait_until_halted(site, host)
-    assert "holds fixed without a run" in host.log()
+    assert "holds elected roles, which do not move automatically: fixed" in host.log()
     done = host.run("polity-reboot finish 600")
     assert (done.returncode, "`polity-reboot cancel`" in done.stderr) == (1, True)
     host.do("polity-reboot finish; polity-reboot cancel; polity resign fixed")

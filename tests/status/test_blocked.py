@@ -25,4 +25,4 @@ def test_it_is_an_error_that_names_the_node(facts, state, errors):
 
 def test_the_hint_covers_a_node_that_has_removed_the_service_without_a_quorum():
     (problem,) = judge([service(held("db2", 11), left_on="db1")], NOW).problems
-    assert "or no longer has the service, `polity service unblock" in problem.hint
+    assert "or the service was removed from it, run `polity service unblock" in problem.hint

@@ -68,7 +68,7 @@ def warnings(*works):
 )
 def test_a_difference_is_named(reported, line, one, other, text):
     works = [reported(f"{line} {one}"), reported(f"{line} {other}")]
-    assert warnings(*works) == [f"nodes differ in {works[0].role}: {text}"]
+    assert warnings(*works) == [f"{works[0].role} is configured differently on different nodes: {text}"]
     assert "secret" not in str(works)
 
 
@@ -120,13 +120,15 @@ def test_a_node_that_reports_no_options_is_not_compared_in_them(reported):
     assert warnings(reported(f"{WEB} --health-cmd true"), TIE) == []
     new = [reported(f"{BACKUP} --retries {retries} true") for retries in (1, 2)]
     assert warnings(new[0], ADDED) == []
-    assert warnings(new[0], ADDED, new[1]) == ["nodes differ in backup: --retries 1 on db1, but 2 on db3"]
+    assert warnings(new[0], ADDED, new[1]) == [
+        "backup is configured differently on different nodes: --retries 1 on db1, but 2 on db3"
+    ]
 
 
 def test_schedule_and_options_make_one_problem(reported):
     (text,) = warnings(reported(f"{BACKUP} true"), reported(f"{BACKUP} false")._replace(line="0 2 * * *"))
     assert "command variant 1" in text
-    assert "the schedule of backup" in text
+    assert "different schedules for backup" in text
 
 
 def test_the_hash_of_an_option_never_changes():

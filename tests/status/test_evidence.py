@@ -22,7 +22,11 @@ TYPED = ADDED._replace(origin="run", called_at=SLOT_AT + 1)
             ["no_standby", "unfit"],
             "polity clear --node db2 web",
         ),
-        (node(TIE, write_error="full"), ["cannot_write", "no_standby", "unfit"], "db2 cannot write: full"),
+        (
+            node(TIE, write_error="full"),
+            ["cannot_write", "no_standby", "unfit"],
+            "db2 cannot write: full",
+        ),
         (node(pending_s=9), ["cannot_write", "no_standby", "unfit"], "hangs"),
         (node(TIE, config_error="?"), ["bad_config", "no_standby", "unfit"], "`polity doctor` on db2"),
         (node(TIE._replace(phase="ended")), ["no_standby"], "`polity service add`"),

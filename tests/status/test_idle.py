@@ -127,5 +127,5 @@ def test_doctor_names_the_cause_and_the_next_step(cluster, node):
     cluster.sleep(6)
     (finding,) = check_holders(cluster.session(node), has_quorum=True)
     assert finding.level == "warn"
-    assert finding.text == "n1 holds web (term 1), but no command runs: the lease of its run is over"
+    assert finding.text == "n1 holds web (term 1); nothing is running, because its lease has expired"
     assert "`polity recall --holder n1 --term 1 web`" in finding.advice

@@ -23,7 +23,7 @@ def said(work):
         ([node(WITH._replace(failure="its timer is stopped"), LONG_UP)], "the job: its timer is stopped"),
         ([node(WITH, UP._replace(phase_s=60))], "web was not yet up on db1"),
         ([node(WITH, TIE), node(WITH._replace(line="@yearly"), LONG_UP)], "has the schedule '@yearly'"),
-        ([node(WITH, LONG_UP)], f"the last was {YESTERDAY}"),
+        ([node(WITH, LONG_UP)], f"it last ran for {YESTERDAY}"),
     ],
 )
 def test_a_miss_names_its_cause(nodes, cause):

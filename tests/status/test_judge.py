@@ -132,7 +132,9 @@ def test_a_quorum_with_nothing_to_spare_is_a_warning(voters, spare):
 def test_a_service_works_while_one_of_its_seats_does():
     seats = [seat(held("db1")), seat(held("db2"), ended(1, 500))]
     work = judge([RoleFacts("web", RoleUse(Kind.SERVICE, 3), seats, [])], NOW)
-    assert [problem.text for problem in work.problems] == ["web has no standby; 1 of its 3 seats work"]
+    assert [problem.text for problem in work.problems] == [
+        "web has no standby; 1 of its 3 instances are running"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -150,21 +152,21 @@ def test_a_service_works_while_one_of_its_seats_does():
         ),
         (
             service(*crashes(3)),
-            "web fails again and again, on db1, db2, db3: the command ended with 1",
+            "web keeps failing on db1, db2, db3: the command ended with 1",
             "log web",
         ),
         (
             service(held("db1"), idle=IdleCause.NO_RUN),
-            "db1 holds web (term 1), but no command runs",
+            "db1 holds web (term 1); nothing is running",
             "--holder db1 --term 1",
         ),
         (
             job(code=7),
-            "backup, in the slot 2026-11-24T03:00Z on db2, exited with status 7 after 60 s",
+            "backup (slot 2026-11-24T03:00Z on db2) exited with status 7 after 60 s",
             "--rerun",
         ),
-        (job(slot=YESTERDAY), "backup has missed the slot 2026-11-24T03:00Z of '0 3 * * *'", "cron"),
-        (job(code=7, role="a; reboot"), "a; reboot, in the slot", "`polity slots 'a; reboot'`"),
+        (job(slot=YESTERDAY), "backup did not run at 2026-11-24T03:00Z (schedule '0 3 * * *')", "cron"),
+        (job(code=7, role="a; reboot"), "a; reboot (slot", "`polity slots 'a; reboot'`"),
     ],
 )
 def test_an_error_names_its_cause_and_what_helps(facts, text, hint):

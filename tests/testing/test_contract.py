@@ -116,7 +116,7 @@ def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
     with pytest.raises(lib.RoleUnfilled):
         polity.pause("p")
     held = polity.hold("p").acquire()
-    with pytest.raises(lib.StillWorking, match="p is not paused: n1 still runs it"):
+    with pytest.raises(lib.StillWorking, match="p is not paused: it is still running on n1"):
         polity.pause("p", timeout_s=0.1)
     assert held.valid
     with pytest.raises(lib.StillWorking, match="p is paused, but its work on n1 may still run"):
@@ -135,12 +135,12 @@ def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
 def test_a_transfer_to_a_node_that_does_not_stand_by(nodes, caplog):
     n1 = nodes.connect()
     held = n1.hold("lonely").acquire()
-    with pytest.raises(lib.BadInput, match="no run stands by for lonely on n2") as caught:
+    with pytest.raises(lib.BadInput, match="n2 is not a standby for lonely") as caught:
         n1.run_transfer("lonely", "n2", force=False).result()
     assert "force=True" in caught.value.hint
     assert n1.tenure("lonely").term == held.term
     assert n1.run_transfer("lonely", "n2").result().holder == "n2"
-    assert "no run stands by for lonely on n2, so it may not start there" in caplog.text
+    assert "n2 is not a standby for lonely, so it may not start there" in caplog.text
     held.release()
     nodes.revoke("lonely")
 
@@ -162,7 +162,7 @@ def test_a_drain_moves_a_block_to_its_waiter(nodes):
         with pytest.raises(lib.Drained):
             n2.run_transfer("q", "n1").result()
         successor.result(30).release()
-    with pytest.raises(lib.StillWorking, match="the other voters are too few for a quorum"):
+    with pytest.raises(lib.StillWorking, match="too few other voters are available for a quorum"):
         n1.drain("n2", timeout_s=0.1)
     assert [it.name for it in n1.status().drained] == ["n1"]
     assert (n1.undrain(), n1.undrain()) == (True, False)

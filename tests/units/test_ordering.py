@@ -33,7 +33,7 @@ def add(node, line):
         ({"b.service": {"Before": "x.target"}, "a.service": {"After": "x.target"}}, "a b", "b.service first"),
         ({"a.service": {"Before": "basic.target"}}, "a", "polity itself starts only after a.service"),
         ({**NFS, "serf.service": {"After": "mountd.service"}}, "nfs", "only after mountd.service"),
-        ({"a.service": {"After": "multi-user.target"}}, "a srv.mount", "name a.service after the mounts"),
+        ({"a.service": {"After": "multi-user.target"}}, "a srv.mount", "list a.service after the mounts"),
     ],
 )
 def test_a_line_against_systemds_order_is_refused(node, properties, line, complaint):
@@ -73,7 +73,7 @@ def test_after_is_suggested_only_without_a_cycle(node, relation, before):
 def test_a_part_belongs_to_one_role(node):
     node.properties = NFS
     assert f"{node.folder}/mountd.service.d/zz-polity.conf" in node.add("service", "add", "nfs")
-    assert "mountd.service moves with the role nfs already" in add(node, "mountd")[1]
+    assert "mountd.service already belongs to the role nfs" in add(node, "mountd")[1]
 
 
 def test_the_path_unit_of_a_service_is_guarded(node):
@@ -90,7 +90,7 @@ def test_a_part_that_replaces_its_service_is_guarded(node):
 
 def test_a_unit_that_only_groups_others_is_refused(node):
     node.properties = {**NFS, "nfs.service": {**NFS["nfs.service"], "ExecStop": ""}}
-    assert "name mountd.service in place of nfs.service" in add(node, "nfs")[1]
+    assert "list mountd.service instead of nfs.service" in add(node, "nfs")[1]
 
 
 def test_a_failed_part_does_not_cost_a_running_service_its_life(node):

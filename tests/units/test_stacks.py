@@ -245,7 +245,7 @@ def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatc
 
 
 def test_a_stack_is_not_up_before_its_containers_are(docker, members):
-    assert "no container" in members.sight(SHOP, unit()).doubt
+    assert "cannot find any container" in members.sight(SHOP, unit()).doubt
     docker.put("migrate")
     docker.put("web", "created", year=1)
     assert "is created" in members.sight(SHOP, unit()).doubt

@@ -9,4 +9,4 @@ def test_each_sentence_has_a_line_of_its_own(tmp_path):
         _, _, stderr = node.polity("service", "add", "db", "--dry-run")
     planned, without_quorum = stderr.splitlines()[-2:]
     assert planned == "in a planned stop, polity waits as long as db.service needs to stop"
-    assert without_quorum.startswith("without a quorum, a stop may take 1 s before KILL")
+    assert without_quorum.startswith("without a quorum, the service has 1 s to stop before it is killed")

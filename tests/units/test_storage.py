@@ -76,14 +76,14 @@ def test_the_disks_are_found_below_active_and_inactive_layers():
     "line", [["/dev/sdx", "volume-group@shared"], ["/dev/partial/data"], ["/dev/sda", "luks-volume@lost"]]
 )
 def test_a_missing_disk_is_not_passed_over(line):
-    with pytest.raises(Unfit, match="does not see"):
+    with pytest.raises(Unfit, match="cannot find"):
         _below(*line)
 
 
 @pytest.mark.usefixtures("block_devices")
 @pytest.mark.parametrize("name", ["nvme0n1", "vdb", "md0", "loop0"])
 def test_other_devices_are_refused_with_the_fences_that_remain(name):
-    with pytest.raises(Unfit, match="no SCSI disk") as refusal:
+    with pytest.raises(Unfit, match="not a SCSI disk") as refusal:
         scsi.disk_named(name)
     assert "--fence manual" in refusal.value.hint
 
@@ -141,7 +141,7 @@ def test_a_disk_that_can_abort_and_persist_is_asked_to(monkeypatch):
 
 def test_a_disk_that_forgets_gets_a_warning_and_without_a_quorum_an_error(monkeypatch):
     site = _Site(monkeypatch)
-    assert "forgets" in site.on("b").admit("b")[0]
+    assert "loses its reservation" in site.on("b").admit("b")[0]
     site.target.restart()
     (flaw,) = site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).flaws
     assert (flaw.effect, site.target.keys) == (Effect.UNGUARDED, {})
@@ -170,10 +170,10 @@ def test_the_trial_passes_only_if_each_path_is_refused(monkeypatch):
     with pytest.raises(StillWorking):
         site.on("a").prove_refusal("a")
     site.target.sessions["b", "sdb"] = site.target.sessions["a", "sdb"]
-    with pytest.raises(Unfit, match="sdb is reserved, but does not refuse b"):
+    with pytest.raises(Unfit, match="sdb is reserved, but still accepts writes from b"):
         site.on("b").prove_refusal("b")
     site.target.sessions["b", "sda"] = site.target.sessions["a", "sda"]
-    with pytest.raises(Unfit, match="cannot tell this node from the holder"):
+    with pytest.raises(Unfit, match="cannot distinguish this node from the node that has reserved it"):
         site.on("b").admit("b")
     site.target.restart()
     with pytest.raises(Unfit, match="no reservation"):
@@ -243,7 +243,7 @@ def test_an_alua_standby_path_is_tested_and_not_assumed_to_be_fenced(monkeypatch
     site.target.standby_paths.add("sdb")
     assert site.on("b").prove_refusal("b") == ["/dev/dm-0 refuses writes from b, over /dev/sda, /dev/sdb"]
     scsi.ScsiDisk("sdb").register(1)
-    with pytest.raises(Unfit, match="sdb is reserved, but does not refuse b"):
+    with pytest.raises(Unfit, match="sdb is reserved, but still accepts writes from b"):
         site.on("b").prove_refusal("b")
 
 

@@ -76,7 +76,7 @@ def test_a_supervisor_that_starts_or_replaces_itself_is_waited_for(unit):
 def test_a_frozen_supervisor_is_an_error(unit, monkeypatch):
     monkeypatch.setattr(control, "_ANSWER_S", 0.01)
     unit["StatusText"] = RUNS
-    with listener("record"), listener("control"), pytest.raises(Unfit, match="does not answer"):
+    with listener("record"), listener("control"), pytest.raises(Unfit, match="is not responding"):
         state_of(TIE, 0.01)
 
 

@@ -49,7 +49,7 @@ def test_it_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     monkeypatch.setattr(systemd, "is_running", lambda: False)
-    with pytest.raises(Unfit, match="systemd does not run"):
+    with pytest.raises(Unfit, match="is not running systemd"):
         check_systemd(as_root=False)
     monkeypatch.setattr(systemd, "is_running", lambda: True)
     check_systemd(as_root=False)

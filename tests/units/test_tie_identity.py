@@ -60,5 +60,5 @@ def test_no_member_is_replaced_by_accident(node, line):
 
 def test_a_name_with_two_meanings_removes_neither(node):
     add(node, "web cache", "web --role cache --drop cache", "cache --role store")
-    assert "a member of another" in removal(node, "cache")["error"]
+    assert "a resource of another" in removal(node, "cache")["error"]
     assert removal(node, "cache.service")["members"] == ["cache.service"]

@@ -43,7 +43,7 @@ def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(
     machine("class/watchdog/watchdog0", identity="iTCO_wdt", nowayout=0)
     assert chosen() == "iTCO_wdt", "an existing tie keeps running"
     assert "softdog" in next(watchdog.flaws()).hint
-    with pytest.raises(Unfit, match="may be no fence"):
+    with pytest.raises(Unfit, match="may not work as a fence"):
         watchdog.check_trusted()
 
     machine("class/watchdog/watchdog1", identity="i6300ESB timer", nowayout=0)
@@ -63,7 +63,7 @@ def test_ipmi_is_found_without_an_entry_in_the_class(machine):
     machine("module/ipmi_watchdog/parameters", nowayout="N", action="reset")
     assert chosen() == "IPMI"
     machine("module/ipmi_watchdog/parameters", action="none")
-    with pytest.raises(OSError, match="resets nothing"):
+    with pytest.raises(OSError, match="configured not to reset"):
         chosen()
 
 

@@ -7,7 +7,7 @@ const FIRST_ROLES = 24; // how many rows each table has before "Show all" is cli
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
 const PAUSED = "(paused)";
-const STATES = { crashing: "fails again and again", cut_off: "cut off", overrun: "still runs at its next time" };
+const STATES = { crashing: "keeps failing", cut_off: "interrupted", overrun: "running too long" };
 
 const $ = (id) => document.getElementById(id);
 let state = null; // the latest response
@@ -69,7 +69,7 @@ const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 const isGone = (row) => ![null, PAUSED].includes(row.holder) && !["alive", "leaving"].includes(row.holder_status);
 const isIdle = (row) => Boolean(row.idle);
-// A node without a quorum blames no holder, because it may itself be the node that is gone.
+// Without a quorum no holder is flagged as down, because this node may be the one that is partitioned.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
 const problemsOf = (role) => (state.work?.problems ?? []).filter((one) => one.role === role);
 const hasError = (row) => problemsOf(row.role).some((one) => one.level === "error");
@@ -82,10 +82,10 @@ const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {
 function withoutQuorum() {
   const { node, error, hint, confirmed, electorate } = state;
   const asOf = confirmed
-    ? `The roles below are as they were at ${when(new Date(confirmed))}, when a quorum last answered.`
-    : `The roles below are as ${node} remembers them, and may be out of date.`;
+    ? `The roles below are as they were at ${when(new Date(confirmed))}, when a quorum was last reached.`
+    : `The roles below come from the local records of ${node}, and may be out of date.`;
   const age = state.roles.length ? asOf : "";
-  if (electorate?.has_quorum) return ["The voters answer too slowly.", `${sentence(error)} ${age}`, sentence(hint)];
+  if (electorate?.has_quorum) return ["The voters are responding too slowly.", `${sentence(error)} ${age}`, sentence(hint)];
   const headline = `${node} cannot reach a quorum.`;
   const advice = electorate?.hint || sentence(hint);
   const voters = electorate?.voters ?? [];
@@ -93,10 +93,10 @@ function withoutQuorum() {
   const others = voters.map((voter) => voter.node).filter((name) => !reached.has(name));
   if (electorate && !others.length) return [headline, age, advice];
   const down = others.length ? `${listed(others)} ${others.length === 1 ? "is" : "are"}` : "the voters are";
-  const carryOn = !electorate || others.length >= electorate.quorum ? " and the others carry on without it" : "";
+  const carryOn = !electorate || others.length >= electorate.quorum ? " and the cluster continues without it" : "";
   return [
     headline,
-    `Either ${down} down, or ${node} itself is cut off${carryOn}. ${age}`,
+    `Either ${down} down, or ${node} itself is partitioned${carryOn}. ${age}`,
     "To find out which, run `polity voters` on one of those nodes. If it has a quorum, check this node's network and firewall." +
       (advice && " Otherwise:"),
     advice,
@@ -107,10 +107,10 @@ function withoutQuorum() {
 function verdict() {
   const node = state?.node ?? "This node";
   if (isUnreachable) {
-    if (!state) return ["The agent does not answer.", "This page tries again by itself."];
+    if (!state) return ["The polity agent is not responding.", "This page will retry automatically."];
     return [
-      `${node} does not answer.`,
-      `Its agent last answered at ${when(answeredAt)}. The page shows the state at that time.`,
+      `${node} is not responding.`,
+      `Its polity agent last responded at ${when(answeredAt)}. The page shows the state at that time.`,
       "Open the page of another node, or run `polity voters` there.",
     ];
   }
@@ -118,9 +118,9 @@ function verdict() {
   if (outcome === "no_quorum") return withoutQuorum();
   if (state.is_unfounded) {
     return [
-      `${node} knows no polity yet.`,
+      `${node} is not part of a cluster yet.`,
       sentence(error),
-      "After `polity init`, the polity is founded by itself once enough voters have joined.",
+      "After `polity init`, the cluster is bootstrapped automatically once enough voters have joined.",
       sentence(hint),
     ];
   }
@@ -132,24 +132,24 @@ function verdict() {
   const enrolled = electorate.voters.filter((voter) => voter.enrolled);
   const silent = enrolled.filter((voter) => !voter.answers && !cannotWrite(voter)).map((voter) => voter.node);
   const unwritable = enrolled.filter(cannotWrite).map((voter) => voter.node);
-  const doNot = (nodes) => (nodes.length === 1 ? "does not" : "do not");
+  const isOrAre = (nodes) => (nodes.length === 1 ? "is" : "are");
   const faults = [
-    silent.length && `${listed(silent)} ${doNot(silent)} answer.`,
-    unwritable.length && `${listed(unwritable)} cannot write, and ${doNot(unwritable)} count.`,
+    silent.length && `${listed(silent)} ${isOrAre(silent)} not responding.`,
+    unwritable.length && `${listed(unwritable)} cannot write to disk, and so cannot vote.`,
   ].filter(Boolean).join(" ");
   const rest = outlook(electorate, faults ? " more" : "");
-  const voters = faults || (enrolled.length === 1 ? "The only voter answers." : `All ${enrolled.length} voters answer.`);
+  const voters = faults || (enrolled.length === 1 ? "The only voter is responding." : `All ${enrolled.length} voters are responding.`);
   const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
-  // A page that stays open may meet an agent of an earlier version, which judges no work.
+  // A page that stays open may meet an agent of an earlier version, whose status has no `work` key.
   return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
 }
 
 // What the next failure of a voter would mean, unless a problem in the list says that already.
 function outlook({ may_fail: spare, has_quorum: hasQuorum }, more) {
-  if (spare > 0) return `Even if ${spare}${more} ${spare === 1 ? "voter fails" : "voters fail"}, roles can change hands.`;
+  if (spare > 0) return `The cluster can tolerate ${spare}${more} voter ${spare === 1 ? "failure" : "failures"}.`;
   const listedProblems = state.work?.problems.slice(0, FIRST_PROBLEMS) ?? [];
   if (listedProblems.some(({ kind }) => kind === "no_spare" || kind === "no_writes")) return "";
-  return hasQuorum ? `If 1${more} voter fails, all work stops.` : "Without a quorum, all work stops.";
+  return hasQuorum ? `If 1${more} voter fails, all services and jobs stop.` : "Without a quorum, all services and jobs stop.";
 }
 
 // A backtick in a role's name must not end the code in a hint.
@@ -178,16 +178,16 @@ function voterItem([voter, ip]) {
   const states = [];
   if (voter.set_back) states.push("rolled back");
   else if (cannotWrite(voter)) states.push("cannot write");
-  else if (!voter.answers) states.push(voter.status === "left" ? "has left" : "does not answer");
+  else if (!voter.answers) states.push(voter.status === "left" ? "has left" : "not responding");
   if (!voter.enrolled) states.push("not enrolled");
-  if (voter.joins) states.push("joins");
-  if (voter.leaves) states.push("leaves");
+  if (voter.joins) states.push("joining");
+  if (voter.leaves) states.push("leaving");
   const item = make("li", voter.answers && voter.enrolled && !cannotWrite(voter) ? "" : "accent", named(voter.node), ...address(ip));
   if (states.length) item.append(" ", make("span", "status", states.join(", ")));
   return item;
 }
 
-// What the nodes' reports leave open, and in which versions the nodes differ.
+// Returns notes about nodes that send no report, and about mixed versions.
 function nodeNotes() {
   const nodes = state.nodes ?? [];
   const names = (test) => listed(nodes.filter(test).map((one) => one.node));
@@ -195,7 +195,7 @@ function nodeNotes() {
   const versions = [...new Set(nodes.map((one) => one.version).filter(Boolean))];
   const where = versions.map((version) => `${version} on ${names((one) => one.version === version)}`);
   return [
-    unseen && `No report from ${unseen}: disk, clock and starts are not known there.`,
+    unseen && `No status report from ${unseen}, so disk, clock and startup problems there cannot be detected.`,
     versions.length > 1 && `Versions differ: ${where.join("; ")}.`,
   ].filter(Boolean);
 }
@@ -207,14 +207,14 @@ function queue(nodes) {
 
 function trouble(row) {
   if (isGone(row)) return { failed: "has failed", left: "has left" }[row.holder_status] ?? "is unknown to Serf";
-  return row.idle === "lease_over" ? "its lease is over" : "no run works there";
+  return row.idle === "lease_over" ? "lease expired" : "not running there";
 }
 
 // The agent has quoted the names in the command.
 function help(row) {
   const text = isGone(row)
-    ? ["If ", named(row.holder), " is really down and no other node takes over, free the role from any node:"]
-    : ["Start ", make("code", "", "polity run"), " on ", named(row.holder), ", or free the role from any node:"];
+    ? ["If ", named(row.holder), " is really down and no other node takes over, release the role from any node:"]
+    : ["Start ", make("code", "", "polity run"), " on ", named(row.holder), ", or release the role from any node:"];
   return [...text, make("code", "command", row.recall)];
 }
 
@@ -250,8 +250,8 @@ const stateOf = (work) => line(work.hasError ? "accent" : "", stateName(work));
 
 function serviceRow(service) {
   const held = service.seats.filter(isHeld);
-  const others = [["unfit", Object.keys(service.unfit)], ["drained", service.drained_standbys ?? []]];
-  const standbys = service.standbys?.length ? line("", ...queue(service.standbys)) : line("soft", service.standbys ? "none" : "not known");
+  const others = [["not eligible", Object.keys(service.unfit)], ["drained", service.drained_standbys ?? []]];
+  const standbys = service.standbys?.length ? line("", ...queue(service.standbys)) : line("soft", service.standbys ? "none" : "unknown");
   return tableRow("services", service, [
     cell("state", stateOf(service), service.since && line("soft", "since ", time(service.since))),
     cell(
@@ -271,7 +271,7 @@ function jobRow(job) {
   return tableRow("jobs", job, [
     cell("state", latest || job.state !== "unknown" ? stateOf(job) : line("soft", "has not run yet"), failures),
     cell("runs", latest && line("", strip(job.runs)), latest && line("soft", ...startOf(latest), result)),
-    cell("success", time(job.last_success) || make("span", "soft", "none known")),
+    cell("success", time(job.last_success) || make("span", "soft", "none recorded")),
     cell(
       "schedule",
       job.line && line("", make("code", "", job.line), ...address(job.zone)),
@@ -308,9 +308,9 @@ function changeText({ holder, previous_holder: previous }) {
   if (holder === PAUSED) return [" was paused"];
   if (previous === PAUSED) return holder === null ? [" was resumed"] : [" was resumed on ", named(holder)];
   if (holder === null) return previous === null ? [" became vacant"] : [" is no longer held by ", named(previous)];
-  if (previous === null) return [" went to ", named(holder)];
-  if (previous === holder) return [" went to ", named(holder), " again"];
-  return [" went from ", named(previous), " to ", named(holder)];
+  if (previous === null) return [" was acquired by ", named(holder)];
+  if (previous === holder) return [" was acquired by ", named(holder), " again"];
+  return [" moved from ", named(previous), " to ", named(holder)];
 }
 
 function changeItem(change) {
@@ -321,12 +321,12 @@ function changeItem(change) {
 }
 
 function slotText(run) {
-  if (run.fate === "running") return run.isNodeGone ? "started, but the node is gone" : "running";
-  if (run.fate === "unknown") return "end unknown";
+  if (run.fate === "running") return run.isNodeGone ? "started, but the node is down" : "running";
+  if (run.fate === "unknown") return "result unknown";
   const atMost = run.reason.startsWith("the lease of ") ? "at most " : "";
   const after = run.begun && run.ended ? ` after ${atMost}${duration(run.begun, run.ended)}` : "";
   if (run.fate === "ended") return run.exit_code ? `failed with exit code ${run.exit_code}${after}` : `done${after}`;
-  return `cut off${after}${run.reason && `: ${run.reason}`}`;
+  return `interrupted${after}${run.reason && `: ${run.reason}`}`;
 }
 
 const isBad = (run) => run.fate === "cut_off" || Boolean(run.exit_code);
@@ -341,7 +341,7 @@ function strip(runs) {
   });
   const row = make("span", "marks", ...marks);
   row.setAttribute("role", "img");
-  row.setAttribute("aria-label", `the latest ${runs.length}: ${runs.filter(isBad).length} failed`);
+  row.setAttribute("aria-label", `${runs.filter(isBad).length} of the last ${runs.length} runs failed`);
   return row;
 }
 
@@ -369,7 +369,7 @@ function runsByRole() {
   return runs;
 }
 
-// Without a quorum no work is judged, so services and jobs show among the other roles.
+// Without a quorum the status has no `work`, so services and jobs are listed among the other roles.
 function tables(runs) {
   const detailed = (work) => ({
     ...work,
@@ -434,7 +434,7 @@ function render() {
   $("state").classList.toggle("trouble", isOld || state.work?.level === "error");
   $("electorate").classList.toggle("old", isUnreachable);
   $("data").classList.toggle("old", isOld);
-  $("seen").textContent = `${state.node ? `seen by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
+  $("seen").textContent = `${state.node ? `reported by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
   $("electorate").hidden = !show("voters", voters.map((voter) => [voter, addressOf(voter.node)]), voterItem);
   show("nodes", isOld ? [] : nodeNotes(), (text) => make("li", "", text));
   $("data").hidden = isOld && !state.roles.length;

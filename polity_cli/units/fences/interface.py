@@ -44,8 +44,8 @@ class Fencing:
 
     def stop_without_quorum(self, role: Bounds) -> str:
         """Say how long a stop may take, in words that follow "without a quorum,"."""
-        kill = f"a stop may take {role.kill_grace_s:g} s before KILL"
-        return f"{kill}, and about {role.lease_s - role.grace_s:g} s before another node starts"
+        kill = f"the service has {role.kill_grace_s:g} s to stop before it is killed"
+        return f"{kill}, and another node may start it after about {role.lease_s - role.grace_s:g} s"
 
     # For the supervisor
 

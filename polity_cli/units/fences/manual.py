@@ -8,4 +8,6 @@ class ManualFence(Fencing):
     lapses = False
 
     def stop_without_quorum(self, role: Bounds) -> str:
-        return "it waits as long. No other node takes over until this one is back, or you unblock the role"
+        return (
+            "the same limits apply. No other node takes over until this one is back, or you unblock the role"
+        )

@@ -26,15 +26,15 @@ from polity_cli.wire.ties import Effect, ServiceProblem
 
 UNIT = "polity-watchdog.service"
 HINT = (
-    "load the driver of the machine's watchdog, or the module softdog, at each boot, as "
-    "docs/samples/watchdog-driver@.service does. A device has one user, so RuntimeWatchdogSec= of systemd "
-    "needs another device"
+    "load the machine's watchdog driver or the softdog module at every boot; see "
+    "docs/samples/watchdog-driver@.service. A device cannot be shared, so systemd's RuntimeWatchdogSec= "
+    "needs a different one"
 )
 _OTHER_DEVICE = (
-    "give the machine another device (QEMU: i6300esb), or load the module softdog. If a trial shows that "
-    "this one works, name it as watchdog_device in polity.toml; see `polity service test-fence --help`"
+    "add another watchdog device (QEMU: i6300esb), or load the softdog module. If a test shows that this "
+    "one works, set it as watchdog_device in polity.toml; see `polity service test-fence --help`"
 )
-_SWITCH_DEVICE = "when it suits you, drain the node, and run `polity service reload` there"
+_SWITCH_DEVICE = "to switch to a better device, drain the node and run `polity service reload` there"
 _ANSWER_S = 1.0
 """The owner answers from memory, and at a high priority."""
 
@@ -94,8 +94,8 @@ class WatchdogFence(Fencing):
         timeout_s = watchdog_devices.TIMEOUTS_S[0]
         lock = fenced_bounds(role, timeout_s)
         reset_s = int(fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s)
-        kill = f"a stop may take {lock.kill_grace_s:.3g} s before KILL"
-        return f"{kill}, and about {reset_s} s before this machine is reset"
+        kill = f"the service has {lock.kill_grace_s:.3g} s to stop before it is killed"
+        return f"{kill}; if that fails, this machine is reset after about {reset_s} s"
 
     def timeout_s(self) -> int:
         return self._watchdog.timeout_s()
@@ -105,7 +105,7 @@ class WatchdogFence(Fencing):
 
     def arm(self, cover: FenceTiming) -> None:
         if cover.timeout_s:
-            logger.debug("arms the watchdog device, whose time-out is %d s", cover.timeout_s)
+            logger.debug("arming the watchdog device with a timeout of %d s", cover.timeout_s)
             self._watchdog.arm(_claim_for(cover))
 
     def extend(self, cover: FenceTiming) -> None:
@@ -156,7 +156,7 @@ def _ask() -> _OwnerAnswer:
             owner.connect(SOCKET)
             return _OwnerAnswer(*json.loads(owner.recv(4096))[: len(_OwnerAnswer._fields)])
     except (OSError, ValueError):
-        return _OwnerAnswer(False, 0, f"{UNIT} does not answer", "")
+        return _OwnerAnswer(False, 0, f"{UNIT} is not responding", "")
 
 
 def unusable(why: str) -> Unfit:
@@ -190,7 +190,7 @@ def _is_chosen(device: Candidate) -> bool:
 
 
 def _doubt_of(device: Candidate) -> str:
-    return f"the watchdog {device} may be no fence: {device.doubt}"
+    return f"the watchdog {device} may not work as a fence: {device.doubt}"
 
 
 def renew_owner() -> None:

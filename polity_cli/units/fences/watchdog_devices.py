@@ -65,19 +65,19 @@ def _described(folder: str) -> Candidate:
         return found._replace(obstacle="it may be impossible to disarm (nowayout)")
     is_soft = found.identity == "Software Watchdog"
     if is_soft and softdog.has_noboot(folder):
-        return found._replace(obstacle="it resets nothing (soft_noboot)")
+        return found._replace(obstacle="it is configured not to reset the machine (soft_noboot)")
     if found.identity == "iTCO_wdt" and is_virtual():
-        return found._replace(doubt="in a virtual machine it often resets nothing")
+        return found._replace(doubt="it often fails to reset a virtual machine")
     return found
 
 
 def _ipmi_obstacle(parameters: str, others: list[Candidate]) -> str:
     if any(other.path == "/dev/watchdog0" for other in others):
-        return "another driver has that name"
+        return "another driver is using that device name"
     if read(f"{parameters}/nowayout") not in ("0", "N"):
         return "it is impossible to disarm (nowayout)"
     if read(f"{parameters}/action") == "none":
-        return "it resets nothing (action=none)"
+        return "it is configured not to reset the machine (action=none)"
     return ""
 
 
@@ -100,7 +100,7 @@ class Device:
             on_error.callback(self.disarm)
             (options,) = struct.unpack_from("I", fcntl.ioctl(self._fd, _GETSUPPORT, bytes(40)))
             if not (options & _MAGICCLOSE or self._is_ipmi):  # that driver has it, but declares no options
-                raise OSError(0, "it stops when its owner is killed")
+                raise OSError(0, "it is disarmed when the process that opened it is killed")
             self.timeout_s = self._set_timeout()
             on_error.pop_all()
 
@@ -109,7 +109,7 @@ class Device:
             with suppress(OSError):
                 accepted = fcntl.ioctl(self._fd, _SETTIMEOUT, struct.pack("i", wanted_s))
                 return int(struct.unpack("i", accepted)[0])
-        raise OSError(0, f"it accepts no time-out of up to {TIMEOUTS_S[-1]} s")
+        raise OSError(0, f"it does not support a timeout of {TIMEOUTS_S[-1]} s or less")
 
     def feed(self) -> None:
         if self._is_ipmi and boottime_s() < self._fed_s + _IPMI_FEED_S:

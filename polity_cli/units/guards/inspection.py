@@ -46,7 +46,7 @@ def check_systemd(*, as_root: bool) -> None:
     """Raise Unfit unless this process can tie units."""
     if not systemd.is_running() or cgroup.mount() is None:
         raise Unfit(
-            "systemd does not run this machine's services",
+            "this machine is not running systemd",
             hint="have your service manager start `polity run ROLE --wait --lease 10 -- COMMAND`",
         )
     if as_root and os.geteuid():
@@ -58,7 +58,7 @@ def find(names: Sequence[str]) -> dict[str, State]:
     states = look([unit_named(name) for name in names])
     found = {unit_named(state["Id"]): state for state in states.values()}
     if len(found) < len(names):
-        raise BadInput("a unit is named twice", hint="name each unit once, in the order of the start")
+        raise BadInput("a unit is listed twice", hint="list each unit once, in start order")
     return found
 
 
@@ -74,11 +74,16 @@ def inspect(
     supervisor = shell_word(tie.supervisor)
     repeat = f"repeat `polity service add`, with the options in `systemctl cat {supervisor}`"
     for unit in unguarded(tie, states):
-        yield ServiceProblem(Effect.UNGUARDED, f"{unit} can run without its role", repeat)
+        yield ServiceProblem(
+            Effect.UNGUARDED, f"{unit} can start even when this node does not hold the role", repeat
+        )
     for unit in definition.units:
         if not os.path.exists(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}"):
             yield ServiceProblem(
-                Effect.DOUBTFUL, f"{unit} has no guard in /etc, where each boot would find it", repeat
+                Effect.DOUBTFUL,
+                f"polity's drop-in for {unit} is missing from /etc, so the unit may be unprotected "
+                "during a boot",
+                repeat,
             )
     yield from flaws_of_members(definition, states)
     if definition.is_plain:  # `add` accepts such a container with a warning, so this is no error either
@@ -113,8 +118,11 @@ def _flaws_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
         storage = storage_of(definition)
         yield from storage.flaws_without_fence()
         if definition.mounts and storage.is_fenced():
-            text = "--fence disk is in force on the disk, which may refuse this node with its other fence"
-            hint = "give the same `polity service add` on each node, while all nodes answer"
+            text = (
+                "the disk is still fenced by --fence disk, so it may reject writes from this node, which "
+                "uses another fence"
+            )
+            hint = "run the same `polity service add` command on every node, while all nodes are up"
             yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
 
@@ -140,10 +148,10 @@ def _is_guarded(tie: ManagedService, state: State) -> bool:
 
 
 def _flaws_of_supervisor(tie: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
-    text = f"after a boot, the node would not stand by for {definition.text}"
+    text = f"after a reboot, this node would not be a standby for {definition.text}"
     if not tie.command():
         yield ServiceProblem(
-            Effect.DOUBTFUL, f"{tie.supervisor_file} is lost: {text}", "repeat `polity service add`"
+            Effect.DOUBTFUL, f"{tie.supervisor_file} is missing: {text}", "repeat `polity service add`"
         )
     elif systemd.show([tie.supervisor], ["UnitFileState"])[0]["UnitFileState"] != UnitFileState.ENABLED:
         yield ServiceProblem(Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(tie.supervisor)}`")
@@ -184,13 +192,13 @@ def _sessions_of_followers(definition: Definition, state: State) -> Iterator[Ser
     services = sorted(name for name in followers if name.endswith(".service"))
     for name, follower in look(services).items():
         for flaw in login_sessions.flaws(follower):
-            yield flaw._replace(hint=f"name {name} as a member too, because {flaw.hint}")
+            yield flaw._replace(hint=f"list {name} in `polity service add` too, because {flaw.hint}")
 
 
 def _later_drop_ins(state: State) -> Iterator[ServiceProblem]:
     for path in systemd.names_in(state["DropInPaths"]):
         if os.path.basename(path) > DROP_IN:
-            hint = f"give it a name that sorts before {DROP_IN}"
+            hint = f"rename the file so that it sorts before {DROP_IN}"
             yield ServiceProblem(Effect.DOUBTFUL, f"{path} could override polity's drop-in", hint)
 
 
@@ -208,14 +216,14 @@ def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State])
 
 
 def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: Mapping[str, State]) -> str:
-    hint = f"if {other} does the work, name that"
+    hint = f"if {other} is the actual service, list that unit"
     if Ordering({**states, **look([other])}).can_follow(other, unit, definition):
-        return f"{hint}. Otherwise give it BindsTo={unit} and After={unit}"
+        return f"{hint}. Otherwise add BindsTo={unit} and After={unit} to it"
     if is_mount(unit):
-        return f"name {other} before {unit}"
+        return f"list {other} before {unit}"
     if is_umbrella(states[unit]):
-        return f"name {other} in place of {unit}"
-    return f"{hint}. Otherwise give {unit} Wants={other}"
+        return f"list {other} instead of {unit}"
+    return f"{hint}. Otherwise add Wants={other} to {unit}"
 
 
 def _missing_requirements(definition: Definition, unit: str, state: State) -> Iterator[ServiceProblem]:

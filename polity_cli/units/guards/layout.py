@@ -32,11 +32,11 @@ def changing(timeout_s: float = 120) -> Iterator[None]:
     try:
         lock = locks.acquire(_LOCK, timeout_s)
     except OSError as error:
-        raise Unfit(f"cannot lock {_LOCK}: {error.strerror}", hint="check that /run can be written") from None
+        raise Unfit(f"cannot lock {_LOCK}: {error.strerror}", hint="check that /run is writable") from None
     if lock is None:
         raise FilesBusy(
-            "another `polity service add` or `remove` is at work on this machine",
-            hint="wait for its end, and run this command again",
+            "another `polity service add` or `remove` is running on this machine",
+            hint="wait for it to finish, and run this command again",
         )
     try:
         yield

@@ -20,7 +20,7 @@ from polity_cli.units.members.states import is_task
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
-_REORDER = "first correct its After= and Before=, which fit no place in this line"
+_REORDER = "first correct its After= and Before= settings, which conflict with the order of the listed units"
 _PROPERTIES = (
     *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
     "FragmentPath",
@@ -73,8 +73,8 @@ def _needed_units(
             )
         elif _leaves_work(name, state) and (units := _line_with(name, definition, is_needed=True)):
             yield Advice(
-                f"{member} needs {name}, whose work stays when the role moves",
-                f"if that work belongs on one node, run {_add_line(units, options)}",
+                f"{member} needs {name}, which stays active when the role moves",
+                f"if it should be active on only one node, run {_add_line(units, options)}",
             )
 
 
@@ -103,7 +103,8 @@ def _dependent_units(
             units = _line_with(name, definition, is_needed=False)
             remedy = f"run {_add_line(units, options)}" if units else _REORDER
             yield Advice(
-                f"{name} needs {member} and stops with it, but does not start on the next holder",
+                f"{name} needs {member} and stops with it, but will not start on the new node after a "
+                "failover",
                 f"to move it too, {remedy}",
             )
 
@@ -111,7 +112,7 @@ def _dependent_units(
 def _hint_for_job(job: str, member: str, definition: Definition) -> str:
     ordering = Ordering(inspection.look([*definition.units, member, job]))
     if ordering.can_follow(job, member, definition):
-        return f"give it BindsTo= and After= on {member}"
+        return f"add BindsTo={member} and After={member} to it"
     return f"it starts before {member}, so run its command in ExecStartPre= of that unit instead"
 
 
@@ -140,10 +141,10 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
                 sample = layer.kind.sample
                 member = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
                 yield Advice(
-                    f"{unit} lies on the {layer.kind.title} {layer.name}, which stays active when the "
-                    "role moves",
-                    f"if the nodes share it, name {member} before the mount. See "
-                    f'"LVM and LUKS" in {manual_page("guides/services.md")}',
+                    f"{unit} is on the {layer.kind.title} {layer.name}, which stays active when the role "
+                    "moves",
+                    f'if the nodes share it, list {member} before the mount. See "LVM and LUKS" in '
+                    f"{manual_page('guides/services.md')}",
                 )
 
 

@@ -60,11 +60,9 @@ class Ordering:
         for part, whole in ((unit, later), (later, unit)):
             if part in parts_of(self._states[whole]):
                 return BadInput(problem, hint=f"leave out {part}, which moves with {whole} anyway")
-        hint = f"name {later} first"
+        hint = f"list {later} first"
         if is_mount(unit) or is_mount(later):
-            hint += (
-                ". To change the order of a mount that already has a role, run `polity service remove` first"
-            )
+            hint += ". To reorder a mount that polity already manages, run `polity service remove` first"
         return BadInput(problem, hint=hint)
 
     def _conflicts_with_supervisor(self, definition: Definition) -> Iterator[BadInput]:
@@ -76,13 +74,13 @@ class Ordering:
                 if name in needed and name.endswith(".service"):  # each path unit comes before basic.target
                     yield BadInput(
                         f"polity itself starts only after {name}",
-                        hint="name a unit that polity does not need",
+                        hint="list only units that polity does not depend on",
                     )
         for unit in definition.before_mounts:  # the supervisor is ordered after these, to stop before them
             if _AFTER_SUPERVISOR in self._started_before([unit], units):
                 yield BadInput(
                     f"systemd starts {unit} after {_AFTER_SUPERVISOR}, which is too late for a mount",
-                    hint=f"name {unit} after the mounts, or take that order out of its unit",
+                    hint=f"list {unit} after the mounts, or remove that ordering from its unit file",
                 )
 
     def _before_supervisor(self, units: Collection[str]) -> list[str]:

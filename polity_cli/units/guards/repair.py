@@ -43,8 +43,10 @@ class Repair:
         except layout.FilesBusy:
             return False
         except Unfit as error:
-            hint = "polity tries again by itself once that is corrected"
-            self.flaws = [ServiceProblem(Effect.DOUBTFUL, f"polity cannot repair its files: {error}", hint)]
+            hint = "fix the cause; polity will retry automatically"
+            self.flaws = [
+                ServiceProblem(Effect.DOUBTFUL, f"polity cannot repair its unit files: {error}", hint)
+            ]
         return True
 
     def _repair(self) -> None:

@@ -93,11 +93,13 @@ class ServiceInspector:
         except (Unfit, OSError, ValueError) as error:
             # Silence is not "well", so what was found stays.
             failure = ServiceProblem(
-                Effect.DOUBTFUL, "polity cannot inspect the members", "see the supervisor's journal"
+                Effect.DOUBTFUL,
+                "polity cannot inspect the service's units",
+                "see `journalctl -u 'polity-service@*'`",
             )
             if failure in self._findings.flaws:
                 return self._findings.flaws
-            logger.warning("the inspection has failed: %s", error)
+            logger.warning("cannot inspect the service's units: %s", error)
             return (*self._findings.flaws, failure)
 
     def _find_disks(self) -> tuple[Disk, ...]:

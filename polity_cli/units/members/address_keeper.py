@@ -125,7 +125,7 @@ class AddressKeeper:
         cards = NetworkInterfaces(self._addresses)
         for address in self._addresses:
             if cards.entries_of(address):
-                return f"the address {address} is still set"
+                return f"the address {address} is still assigned"
         return ""
 
     def _wake(self) -> None:
@@ -227,7 +227,7 @@ class AddressKeeper:
             self._trouble = None
             self._were_all_set = True
             if earlier is not None:
-                logger.info("the network is back, and all addresses are set")
+                logger.info("the network is back, and all virtual IPs are assigned")
             return
         worst = min(troubles, key=lambda trouble: trouble.counts_at_s)
         if earlier is None:

@@ -12,7 +12,7 @@ from polity_cli.system import interfaces
 from polity_cli.system.ethernet import IP
 from polity_cli.system.interfaces import Assigned
 
-_EXAMPLE = "give a free address, such as 10.0.0.100 or fd00::100/64"
+_EXAMPLE = "use a free address, such as 10.0.0.100 or fd00::100/64"
 _CARD_NAME = re.compile(r"[^\s/:]{1,15}")
 
 
@@ -37,7 +37,7 @@ class Address:
         is_network_or_broadcast = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
         is_special = self.ip.is_loopback or self.ip.is_multicast or self.ip.is_link_local
         if is_network_or_broadcast or is_special or self.ip.is_unspecified or "%" in text:
-            raise BadInput(f"{text} cannot be the address of a service", hint=_EXAMPLE)
+            raise BadInput(f"{text} cannot be used as a virtual IP", hint=_EXAMPLE)
 
     def __str__(self) -> str:
         return str(self.with_prefix)
@@ -61,15 +61,17 @@ def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Addres
     """Pair the values of --ip with those of --interface. Raises BadInput."""
     for name in card_names:
         if not (_CARD_NAME.fullmatch(name) and name.isprintable()):
-            raise BadInput(f"{name!r} cannot be the name of a network card", hint="`ip link` shows the names")
+            raise BadInput(
+                f"{name!r} is not a valid network interface name", hint="`ip link` lists the interfaces"
+            )
     if not card_names:
         return [Address(text) for text in texts]
     if texts and len(card_names) == 1:
         return [Address(text, card_names[0]) for text in texts]
     if len(card_names) != len(texts):
         raise BadInput(
-            f"{len(card_names)} --interface and {len(texts)} different --ip do not go together",
-            hint="give one --interface for all addresses, or one for each --ip, in the same order",
+            f"cannot match {len(card_names)} --interface options to {len(texts)} different --ip addresses",
+            hint="use one --interface for all addresses, or one for each --ip, in the same order",
         )
     return [Address(text, name) for text, name in zip(texts, card_names, strict=True)]
 
@@ -131,8 +133,9 @@ class NetworkInterfaces:
         near = self.near(address)
         if not near:
             raise NoInterface(
-                f"no network card has the subnet of {address}",
-                hint="`ip address` shows the subnets. For another subnet, name the card with --interface",
+                f"no network interface is in the subnet of {address}",
+                hint="`ip address` shows the subnets. To use another subnet, choose the interface with "
+                "--interface",
             )
         best = max(near, key=lambda entry: (entry.address.network.prefixlen, interfaces.has_link(entry.card)))
         return best.card
@@ -179,5 +182,6 @@ def _named_card(address: Address) -> int:
         return socket.if_nametoindex(address.card_name)
     except OSError:
         raise NoInterface(
-            f"there is no network card {address.card_name} for {address}", hint="`ip link` shows the cards"
+            f"there is no network interface {address.card_name} for {address}",
+            hint="`ip link` lists the interfaces",
         ) from None

@@ -105,7 +105,7 @@ class Container(NamedTuple):
         except Unfit as error:
             if re.search("no such (container|object)", str(error), re.IGNORECASE):
                 return None
-            raise Unfit(f"{self.engine} does not tell whether {self.name} runs") from error
+            raise Unfit(f"{self.engine} did not report whether {self.name} is running") from error
 
 
 class ContainerState(Enum):

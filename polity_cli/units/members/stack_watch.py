@@ -81,7 +81,7 @@ class StackWatch:
         if removed := self._expected - {container.service for container in containers}:
             return ResourceObservation(lost=f"the container for {min(removed)} of {unit} was removed")
         if not containers:
-            return ResourceObservation(doubt=f"polity finds no container of {unit}")
+            return ResourceObservation(doubt=f"polity cannot find any container of {unit}")
         doubt = ""
         for container in containers:
             if container in running or not self._is_of_this_start(container, state):

@@ -80,7 +80,7 @@ class Stack:
             return sorted(map(StackContainer.of, self._inspect()), key=lambda container: container.name)
         except (Unfit, ValueError, KeyError, TypeError) as error:
             name = self.command.project or self.command.project_folder
-            raise Unfit(f"{self.engine} does not tell whether the stack {name} runs") from error
+            raise Unfit(f"{self.engine} did not report whether the stack {name} is running") from error
 
     def presence(self) -> str:
         """Return the status of a container in words; "" if none runs. Raises Unfit if that is unknown."""

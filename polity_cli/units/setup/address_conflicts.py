@@ -60,15 +60,17 @@ def check_network(session: Session, definition: Definition, timeout_s: float) ->
                 raise _fixed(address, node)
         if _set_by_others(cards, address):
             warnings.append(
-                f"{address.ip} is set here already, and polity takes it over. Make sure that no other "
-                "program sets it again, and no network configuration at the next boot"
+                f"{address.ip} is already assigned to this node, and polity will manage it from now on. "
+                "Remove it from the network configuration, and from any other program that assigns it"
             )
         by_card[cards.card_for(address)].append(address)
     for card, on_card in by_card.items():
         try:
             _check_card(session, definition.role, card, on_card, Deadline(timeout_s))
         except OSError as error:
-            warnings.append(f"cannot ask whether another machine has {on_card[0].ip}: {error.strerror}")
+            warnings.append(
+                f"cannot check whether another machine is using {on_card[0].ip}: {error.strerror}"
+            )
     return warnings
 
 
@@ -88,7 +90,7 @@ def _find_conflict(card: int, addresses: list[Address], holder: _OtherHolder | N
     ]
     holder_ips = [holder.ip] if holder is not None and holder.ip is not None else []
     answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], card)
-    logger.debug("answers on card %d: %s; holder: %s", card, dict(answers), holder)
+    logger.debug("replies on interface %d: %s; holder: %s", card, dict(answers), holder)
     # Some routers, as in clouds, answer for any address, and so for this machine's too.
     proxies = {hardware for ip in own_ips for hardware in answers[ip]}
     holder_cards = {hardware for ip in holder_ips for hardware in answers[ip]}
@@ -129,4 +131,4 @@ def _set_by_others(cards: NetworkInterfaces, address: Address) -> list[Assigned]
 
 
 def _fixed(address: Address, machine: str = "this machine") -> BadInput:
-    return BadInput(f"{address.ip} is a fixed address of {machine}", hint="choose a free address")
+    return BadInput(f"{address.ip} is a static address of {machine}", hint="choose a free address")

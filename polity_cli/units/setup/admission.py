@@ -37,25 +37,25 @@ _POLL_S = 0.1
 def check_line(definition: Definition, lease_s: int, seats: int) -> None:
     """Raise BadInput if the members and options do not go together."""
     if not definition.text:
-        raise BadInput("no unit and no address was given", hint="name a unit, or give --ip")
+        raise BadInput("no unit or IP address was specified", hint="specify a unit, --ip, or both")
     addresses_of(definition.addresses, definition.interfaces)
     if definition.prefer is not None:
         check_name(definition.prefer, "node name of --prefer", MAX_NODE_BYTES)
     if definition.units and lease_s < SHORTEST_LEASE_S:
         raise BadInput(
-            f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="give a longer --lease"
+            f"a unit needs a --lease of at least {SHORTEST_LEASE_S} s", hint="use a longer --lease"
         )
     if definition.mounts and definition.fence is None:
         raise BadInput(
-            f"{definition.mounts[0]} needs a --fence, because a node that is silent may still write to the "
-            "disk",
-            hint="with --fence disk the storage refuses such a node, with --fence watchdog it resets itself, "
-            "and with --fence manual the role waits for a person. --fence none is only for a file system "
-            "that several nodes may mount",
+            f"{definition.mounts[0]} needs a --fence, because an unreachable node may still be writing to "
+            "the disk",
+            hint="with --fence disk the storage rejects such a node, with --fence watchdog the node resets "
+            "itself, and with --fence manual failover waits for an operator. Use --fence none only for "
+            "a file system that several nodes can safely mount",
         )
     if definition.fence == Fence.DISK and not definition.mounts:
         raise BadInput(
-            "--fence disk needs a mount", hint="name the mount of the disk, or choose another fence"
+            "--fence disk needs a mount", hint="list the disk's mount unit too, or choose another fence"
         )
     if seats > 1 and (definition.addresses or (definition.mounts and definition.is_fenced)):
         raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
@@ -106,8 +106,9 @@ def _check_parts_are_free(tie: ManagedService, states: Mapping[str, State]) -> N
         for other in others:
             if other.condition in drop_in:
                 raise BadInput(
-                    f"{unit} moves with the role {other.definition().role} already",
-                    hint="units that belong together need one role. `polity service list` shows its members",
+                    f"{unit} already belongs to the role {other.definition().role}",
+                    hint="add units that belong together under one role. `polity service list` shows the "
+                    "units of each role",
                 )
 
 
@@ -131,7 +132,7 @@ def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[M
     """
     for unit in dropped:
         if unit in definition.units:
-            raise BadInput(f"{unit} is both named and dropped", hint="give it only once")
+            raise BadInput(f"{unit} is listed both as a unit and with --drop", hint="list it only once")
     has_default_role = not definition.role
     if has_default_role:
         definition = definition._replace(
@@ -168,7 +169,8 @@ def _check_no_unfinished_drop(tie: ManagedService, definition: Definition) -> No
         running = line.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
             raise BadInput(
-                f"{running.text} still has the role {running.role}, whose change has not finished",
+                f"{running.text} still belongs to the role {running.role}, because a change to that role "
+                "has not finished",
                 hint=f"first repeat the latest `polity service add` for {running.role}",
             )
 
@@ -176,9 +178,9 @@ def _check_no_unfinished_drop(tie: ManagedService, definition: Definition) -> No
 def _taken(other: ManagedService) -> BadInput:
     definition = other.definition()
     return BadInput(
-        f"{definition.text} has the role {definition.role} already",
-        hint="name all units and addresses of a role in one `polity service add`. Each can have "
-        "only one role. To take a service out of its group, give that group's line with --drop",
+        f"{definition.text} already belongs to the role {definition.role}",
+        hint="list all units and addresses of a role in one `polity service add`. Each can have only one "
+        "role. To remove a unit from its group, repeat that group's command with --drop",
     )
 
 
@@ -189,10 +191,11 @@ def _check_no_unit_forgotten(before: Definition, after: Definition, dropped: Col
     if any(map(is_mount, forgotten)):
         way_out = "Or pause the role, and run `polity service remove` on all nodes first"
     else:
-        way_out = "To take a service out of the group, name it with --drop"
+        way_out = "To remove a unit from the group, use --drop"
     raise BadInput(
-        f"the role {before.role} guards {', '.join(forgotten)}, which this line would let start on each node",
-        hint=f"name each unit again. {way_out}",
+        f"this command omits {', '.join(forgotten)} from the role {before.role}, which would allow it to "
+        "start on every node",
+        hint=f"list all of the role's units again. {way_out}",
     )
 
 
@@ -201,8 +204,9 @@ def _check_role_kept(before: Definition, after: Definition, *, has_default_role:
         return
     if before.mounts or (has_default_role and not after.is_plain):
         raise BadInput(
-            f"{before.text} has the role {before.role}, and under {after.role} it could run on a second node",
-            hint=f"give {shell_option('--role', before.role)} on each node",
+            f"{before.text} belongs to the role {before.role}; changing that to {after.role} could let it "
+            "run on two nodes",
+            hint=f"use {shell_option('--role', before.role)} on each node",
         )
 
 
@@ -222,9 +226,10 @@ def check_cluster(
     lasting = _changed_lasting_members(tie, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(
-            f"other nodes may still have {', '.join(lasting)}, so {role} must not run during this change",
-            hint=f"when {role} may stop, pause it with `polity pause`, repeat this "
-            "`polity service add` on each node, and then use `polity resume`",
+            f"{role} must be paused for this change, because {', '.join(lasting)} could otherwise be left "
+            "active on another node",
+            hint=f"when you can afford downtime, stop {role} with `polity pause`, repeat this `polity "
+            "service add` on each node, and then use `polity resume`",
         )
     if not definition.is_plain:
         _check_holder_has_lock(session, role, interruption, timeout_s)
@@ -240,10 +245,13 @@ def _check_home(session: Session, tie: ManagedService, definition: Definition) -
     nodes |= {voter.node for voter in session.electorate().voters}
     if known_as(home, nodes) in nodes:
         return []
-    problem = f"no node is called {home}, so it cannot be the home of {definition.role}"
+    problem = f"there is no node named {home}, so it cannot be the preferred node of {definition.role}"
     if tie.definition().prefer == home:
         return [problem]
-    raise BadInput(problem, hint=f"give --prefer one of {', '.join(sorted(nodes))}, or let {home} join first")
+    raise BadInput(
+        problem,
+        hint=f"use --prefer with one of {', '.join(sorted(nodes))}, or join {home} to the cluster first",
+    )
 
 
 def _changed_lasting_members(tie: ManagedService, definition: Definition) -> list[str]:
@@ -264,7 +272,7 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
             return
         if not patience.left_s() or interruption.wait(_POLL_S):
             raise Unfit(
-                f"{tenure.holder} runs {role} without checking its stops, by `polity run` or an earlier "
-                "version",
+                f"{tenure.holder} runs {role} with `polity run` or an older version, which does not verify "
+                "that the service has stopped",
                 hint=f"upgrade polity on all nodes, and run this command on {tenure.holder} first",
             )

@@ -26,11 +26,11 @@ def admit(node: str, before: Definition, after: Definition) -> list[str]:
     if (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
         return []
     if os.geteuid():
-        return ["the disk was not checked, which needs root"]
+        return ["the disk was not checked, because that requires root"]
     warnings = storage_of(after).admit(node)
     if before.mounts and before.fence != Fence.DISK:
         warnings.append(
-            "a node with another fence may be unable to take over, so give this line on each node"
+            "a node with another fence may be unable to take over, so run this command on every node"
         )
     return warnings
 
@@ -59,11 +59,11 @@ def leave(line: SupervisorCommand, definition: Definition, *, had_fence: bool) -
     try:
         with session_for(line) as session:
             if why := _why_keep(session, definition.role):
-                return f"{disk} stays fenced, and may refuse this node: {why}"
+                return f"{disk} stays fenced, and may refuse writes from this node: {why}"
             storage.unfence(session)
     except (PolityError, OSError) as error:
         return f"{disk} {storage.left_over_risk}: {error}. {_BY_HAND}"
-    return f"{disk} is fenced no longer, because no node has --fence disk for it."
+    return f"{disk} is no longer fenced, because no node uses --fence disk for it."
 
 
 def _why_keep(session: Session, role: str) -> str:
@@ -87,12 +87,16 @@ def prove_refusal(node: str) -> list[str]:
     standing_by = [tie for tie in ties if not state_of(tie).may_have_work]
     if not standing_by:
         raise StillWorking(
-            f"nothing was tried: {node} stands by for no role with --fence disk",
+            f"the fence was not tested: {node} is not a standby for any service with --fence disk",
             hint="run this on a standby, while another node holds the role",
         )
     lines = []
     for tie in ties:
         definition = tie.definition()
-        seen = storage_of(definition).prove_refusal(node) if tie in standing_by else ["runs here; not tried"]
+        seen = (
+            storage_of(definition).prove_refusal(node)
+            if tie in standing_by
+            else ["not tested, because it is running on this node"]
+        )
         lines += [f"{definition.role}: {text}" for text in seen]
     return lines

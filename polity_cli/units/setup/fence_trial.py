@@ -18,12 +18,14 @@ def check_node_is_spare(session: Session, deadline: Deadline) -> None:
     """Raise StillWorking unless the node is drained, and has no work left. Raises PolityError."""
     hint = "run `polity drain` first. It also checks that the cluster can do without this node"
     if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:
-        raise StillWorking(f"nothing was tried: {session.node} is not drained", hint=hint)
+        raise StillWorking(f"the fence was not tested: {session.node} is not drained", hint=hint)
     tenures = session.holders(deadline=deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
     supervisors = map(state_of, ManagedService.all())
     if has_run or watchdog_owner.claims() or any(found.may_have_work for found in supervisors):
-        raise StillWorking(f"nothing was tried: {session.node} still has work", hint=hint)
+        raise StillWorking(
+            f"the fence was not tested: {session.node} is still running services or jobs", hint=hint
+        )
 
 
 def open_device() -> Device:

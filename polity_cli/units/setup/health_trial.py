@@ -45,7 +45,7 @@ def run(
     try:
         failure = check_once(job.health, environment)
     except OSError as error:
-        raise Unfit(f"cannot try the health check: {error.strerror}", hint="run this command again") from None
+        raise Unfit(f"cannot run the health check: {error.strerror}", hint="run this command again") from None
     if not failure:
         return []
     hint = "correct the check. It runs as root, in /, and with systemd's PATH instead of your environment"
@@ -53,8 +53,8 @@ def run(
     missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
     if missing and not cannot_run(failure):
         if plan.way is ApplyMethod.ADOPT or job.health.start_period_s:
-            return [f"{failure}. Unless it passes once {missing} is there, polity will stop the service"]
-        hint += f". If it needs {missing}, first give this line without its health check"
+            return [f"{failure}. If the check still fails once {missing} is up, polity will stop the service"]
+        hint += f". If it needs {missing}, first run this command without the health check"
     raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
 
 

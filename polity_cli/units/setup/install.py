@@ -74,10 +74,12 @@ def _start_adopter(tie: ManagedService, definition: Definition, changes: FileCha
         systemd.systemctl("start", "--", tie.supervisor)
         if not state_of(tie).is_active:  # this waits until it has read the request
             journal = f"`journalctl -u {shell_word(tie.supervisor)}`"
-            raise Unfit(f"{tie.supervisor} does not start", hint=f"{journal} says why")
+            raise Unfit(f"{tie.supervisor} does not start", hint=f"{journal} shows why")
     except Unfit as error:
         uninstall.untie(tie, undo)
-        raise Unfit(f"{definition.text} keeps running without a role: {error}", hint=error.hint) from None
+        raise Unfit(
+            f"{definition.text} is still running, but polity is not managing it: {error}", hint=error.hint
+        ) from None
 
 
 def _start_fence(tie: ManagedService, definition: Definition) -> None:
@@ -112,11 +114,12 @@ def _reload(tie: ManagedService, definition: Definition, plan: ServicePlan, undo
     stopping.stop_unused_fences(tie)
     if plan.cause:
         supervisor.check_unpinned()
-    raise Unfit(f"the line was not changed: {error}", hint="correct that, and run this command again")
+    raise Unfit(f"the definition was not changed: {error}", hint="fix the cause, and run this command again")
 
 
 def _not_in_force(why: str) -> Unfit:
     return Unfit(
-        f"the new line is written, but may not be in force: {why}",
-        hint="see `polity status`, and run this command again, or give the old line",
+        f"the new definition was saved, but may not be in effect: {why}",
+        hint="check `polity status`, and run `polity service add` again with the new or the previous "
+        "definition",
     )

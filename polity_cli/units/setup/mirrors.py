@@ -45,8 +45,10 @@ def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkRep
         for node, work in works.items():
             if has_mirror(work) and (other_role == role) != (work.mirror == resource):
                 raise BadInput(
-                    f"{other_role} has the mirror {work.mirror} on {node}, and {role} has {resource} here",
-                    hint="give both halves the same role and resource, and each mirror names of its own",
+                    f"{other_role} uses the DRBD resource {work.mirror} on {node}, but {role} uses "
+                    f"{resource} on this node",
+                    hint="use the same role and DRBD resource name on both nodes, and different names for "
+                    "each mirror",
                 )
 
 
@@ -59,16 +61,17 @@ def check_new_half(session: Session, resource: Resource) -> None:
     half = drbd.observe(resource.minor)
     if mark.node in ("", session.node) or half.disk is DiskState.INCONSISTENT:
         return
-    known = f"the voters know {mark.node} to have the only current copy of {resource.name}"
+    known = f"{mark.node} is recorded as having the only up-to-date copy of {resource.name}"
     if not half.sees_peer_disk:
         raise Unfit(
             f"{known}, so polity could overwrite the copy on {session.node}",
-            hint="connect both halves with their disks first; /proc/drbd shows their state",
+            hint="first connect both DRBD nodes, with their disks attached; /proc/drbd shows their state",
         )
     if half.is_primary:
         raise Unfit(
-            f"{known}, so polity would stop the work on {session.node}",
-            hint=f"run `drbdadm secondary {resource.name}` here when the work may stop, and repeat this",
+            f"{known}, so polity would stop the service on {session.node}",
+            hint=f"when you can afford downtime, run `drbdadm secondary {resource.name}` here, and then "
+            "repeat this command",
         )
 
 
@@ -103,7 +106,7 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
         copy = Copy(session.node, identity.disk_id(resource))
     except OSError as error:
         raise Unfit(
-            f"the disk of {resource.name} cannot be read: {error}", hint="see the kernel's log"
+            f"the disk of {resource.name} cannot be read: {error}", hint="see `journalctl -k`"
         ) from None
     if rules.may_promote(mark.seen_by(copy), half):
         return None
@@ -111,8 +114,9 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
     worker = node_with_work(session, lock, session.tenure_of(lock, deadline=deadline), deadline)
     if worker not in (None, session.node):
         raise StillWorking(
-            f"nothing was done: {worker} may still run {role}",
-            hint=f"if it is dead, wait for its lease, or see `polity service unblock {shell_word(role)}`",
+            f"nothing was changed: {worker} may still be running {role}",
+            hint="if that node is down, wait for its lease to expire, or see `polity service unblock "
+            f"{shell_word(role)}`",
         )
     _check_no_better_copy(session, role, deadline)
     since_at = marks.since(session, mark)
@@ -122,8 +126,12 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
             mark, copy, f"any data that {copy.node} wrote to a different disk of {resource.name}{since}"
         )
     if mark.seen_by(copy) is Current.OTHER and since_at:
-        return Loss(mark, copy, f"all that {mark.node} has written to {resource.name} since {utc(since_at)}")
-    return Loss(mark, copy, f"all that the other node may have written to {resource.name} alone")
+        return Loss(
+            mark, copy, f"all data that {mark.node} has written to {resource.name} since {utc(since_at)}"
+        )
+    return Loss(
+        mark, copy, f"any data that the other node wrote to {resource.name} while the nodes were disconnected"
+    )
 
 
 def _check_no_better_copy(session: Session, role: str, deadline: Deadline) -> None:
@@ -133,6 +141,6 @@ def _check_no_better_copy(session: Session, role: str, deadline: Deadline) -> No
     for node, report in reports.items():
         if any(work.role == role and has_mirror(work) and not work.mirror_obstacle for work in report.work):
             raise StillWorking(
-                f"nothing was done: {node} is up, and has a current copy for {role}",
-                hint="restore the link of DRBD, and this copy catches up without a loss",
+                f"nothing was changed: {node} is up, and has an up-to-date copy of the data of {role}",
+                hint="restore the DRBD replication link; this node will then resync without losing data",
             )

@@ -108,9 +108,11 @@ class OutcomeWatcher:
             raise self._error(f"the service was stopped by hand on {node}", hint)
         if record.mode is Mode.PINNED and record.is_down:
             hint = f"when the maintenance is over, run `polity unpin {shell_word(self._role)}`"
-            raise self._error(f"{record.why_not_up}, and polity starts nothing while it is pinned", hint)
+            raise self._error(f"{record.why_not_up}, and polity will not start it while it is pinned", hint)
         if record.mode is Mode.UNFIT:
-            raise self._error(f"{node} {record.text}", "the node stands by as soon as that is corrected")
+            raise self._error(
+                f"{node} {record.text}", "the node becomes a standby as soon as you fix the cause"
+            )
         if record.left and not record.is_unchecked:  # a first check may only be slow
             raise self._error(f"the service is blocked on {node}: {record.left}", f"see {self._journal}")
 
@@ -125,7 +127,7 @@ class OutcomeWatcher:
             hint = f"polity tries again within a minute. See `polity log {shell_word(self._role)}`"
             raise self._error("the service is down, because its last starts failed", hint)
         if not supervisor.holds:
-            text = f"{self._role} does not run yet on {self._node}: {record.text}"
+            text = f"{self._role} is not running on {self._node} yet: {record.text}"
         else:
             text = f"{self._role} is still starting on {self._node}"
             if record.why_not_up:

@@ -16,8 +16,8 @@ def advice_on_pauses(definition: Definition) -> Iterator[Advice]:
     on_disks = [unit for unit in definition.mounts if Mount.of(unit).has_disk]
     if on_disks:
         yield Advice(
-            "a pause of this virtual machine also stops its watchdog. After a pause longer than the lease, "
-            f"two nodes write to {', '.join(on_disks)}, which can destroy the file system",
+            "pausing this virtual machine also stops its watchdog. After a pause longer than the lease, two "
+            f"nodes would write to {', '.join(on_disks)}, which can destroy the file system",
             "use --fence disk, or --fence manual if the disk has neither SCSI reservations nor DRBD. Until "
             "then, drain the node before a snapshot, a suspend or a migration",
         )

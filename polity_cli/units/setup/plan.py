@@ -57,7 +57,7 @@ def plan_for(
         return ServicePlan(ApplyMethod.START, running)
     is_whole = not any(map(is_down, states.values()))
     if layout.drop_ins_of(tie) and not is_whole:
-        return ServicePlan(ApplyMethod.START, running, "an earlier supervisor has left it behind")
+        return ServicePlan(ApplyMethod.START, running, "it was left running by a previous supervisor")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
     return ServicePlan(ApplyMethod.START if cause else ApplyMethod.ADOPT, running, cause)
 
@@ -95,4 +95,4 @@ def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:
     """Return why the supervisor cannot replace itself for the new line, or ""."""
     if cause := line_change.new_identity(supervisor.line, new):
         return cause
-    return "" if supervisor.takes_orders else "its supervisor is of an earlier version"
+    return "" if supervisor.takes_orders else "its supervisor is running an older version"

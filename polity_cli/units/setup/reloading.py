@@ -67,7 +67,7 @@ def _replace(tie: ManagedService) -> str:
     try:
         return control.order(tie, ControlCommand.RELOAD, Deadline(LIMIT_S))
     except TimeoutError:
-        return f"the supervisor will replace itself later, and says: {state_of(tie).record.text}"
+        return f"the supervisor is busy and will reload later; its status is: {state_of(tie).record.text}"
 
 
 def _refresh_files(tie: ManagedService) -> None:
@@ -94,14 +94,17 @@ def _reload(tie: ManagedService, *, may_restart_idle: bool) -> Reloaded:
     if supervisor.left:
         return Reloaded(tie, ReloadResult.FAILED, f"it is blocked: {supervisor.left}")
     if cause := _why_work_would_stop(tie, supervisor):
-        why = f"a `polity service add` has not finished, and needs a restart, because {cause}. Repeat it"
+        why = (
+            f"a `polity service add` has not finished, and requires a restart, because {cause}. "
+            "Run that command again"
+        )
         return Reloaded(tie, ReloadResult.FAILED, why)
     if supervisor.takes_orders:
         error = _replace(tie)
         return Reloaded(tie, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):
-        return Reloaded(tie, ReloadResult.TOO_OLD, "its version cannot replace itself")
+        return Reloaded(tie, ReloadResult.TOO_OLD, "its version is too old to reload in place")
     systemd.systemctl("restart", "--", tie.supervisor)
     if not state_of(tie).is_active:
-        return Reloaded(tie, ReloadResult.FAILED, "it does not start again")
+        return Reloaded(tie, ReloadResult.FAILED, "it failed to restart")
     return Reloaded(tie, ReloadResult.REPLACED)

@@ -56,8 +56,8 @@ def check(session: Session, tie: ManagedService, definition: Definition, deadlin
     silent = {node.name for node in session.members()} - {session.node, *reports}
     if silent:
         warnings.append(
-            f"there is no report from {', '.join(sorted(silent))}. Make sure that no role but {role} has "
-            f"{' or '.join(exclusive)} there"
+            f"{', '.join(sorted(silent))} sent no status report. Make sure that no role other than {role} "
+            f"uses {' or '.join(exclusive)} there"
         )
     return warnings
 
@@ -76,7 +76,8 @@ def check_no_race(
         list(check_members(_report_of(role, definition), ties_by_role(reports), known))
     except BadInput as error:
         raise Unfit(
-            f"{definition.text} is tied to {role}, but another line was added at the same moment: {error}",
+            f"{definition.text} was added to {role}, but a conflicting service was added at the same "
+            f"moment: {error}",
             hint="remove one of the two with `polity service remove`, on its node",
         ) from None
 
@@ -108,9 +109,10 @@ def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], d
     others = sorted(node for node in workers if node and node != session.node)
     if others:
         raise BadInput(
-            f"the role is still {role} on {', '.join(others)}, so the work could run under both roles",
-            hint=f"give {shell_option('--role', role)}. To rename the role, stop its work with "
-            "`polity pause`, and then repeat this command on each node",
+            f"the role is still called {role} on {', '.join(others)}, so the service could run twice, once "
+            "under each name",
+            hint=f"use {shell_option('--role', role)}. To rename the role, stop the service with `polity "
+            "pause`, and then repeat this command on each node",
         )
 
 
@@ -121,15 +123,15 @@ def check_no_job(role: str, reports: Mapping[str, NodeReport], *, is_recorded_as
         for node, report in reports.items()
         if any(work.role == role and work.origin == Origin.TIMER for work in report.work)
     ]
-    hint = "give another --role on each node"
+    hint = "use a different --role on all nodes"
     if nodes:
         raise BadInput(
-            f"{role} is the role of a job on {', '.join(nodes)}, which would run no more", hint=hint
+            f"{role} is the role of a job on {', '.join(nodes)}, which could then no longer run", hint=hint
         )
     if is_recorded_as_job:
         raise BadInput(
-            f"{role} is the role of a job, which would run no more",
-            hint=f"{hint}. If that job is gone: `polity forget {shell_word(role)}`",
+            f"{role} is the role of a job, which could then no longer run",
+            hint=f"{hint}. If that job no longer exists, run `polity forget {shell_word(role)}`",
         )
 
 
@@ -149,24 +151,25 @@ def check_members(
             text = f"the role {role} on {', '.join(works)} {verb} {overlap.text} too"
             if overlap.is_conflict and overlap.member not in known:
                 raise BadInput(
-                    f"{text}. Under {own.role}, two nodes would use it at once",
+                    f"{text}. Adding it to {own.role} would let two nodes use it at once",
                     hint=_hint(overlap, role, works),
                 )
-            yield f"{text}, and nothing keeps two roles from using it at once"
+            yield f"{text}, and nothing prevents the two roles from using it at once"
 
 
 def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
-    hint = f"for the same service, give {shell_option('--role', role)}"
+    hint = f"if this is the same service, use {shell_option('--role', role)}"
     if not any(work.is_running for work in works.values()):
         hint += ". If that role was removed from all nodes, retire it with `polity forget`"
     if not is_mount(overlap.member):
         return f"{hint}. Otherwise choose another address"
     if overlap.is_share and overlap.match is Match.SAME:
         return (
-            f"{hint}. If both may use the share at once, mount it on each node, and name it in neither line"
+            f"{hint}. If both may use the share at once, mount it on each node, and leave it out of both "
+            "services"
         )
     if overlap.is_share:
         return f"{hint}. If the shares are separate, upgrade polity on all their nodes"
     if overlap.match is Match.SAME:
-        return f"{hint}. A separate disk needs a UUID of its own, also if it is a copy"
-    return f"{hint}. If the disks are separate, name each by UUID=, and upgrade polity on all their nodes"
+        return f"{hint}. A separate disk needs its own UUID, even if it is a clone"
+    return f"{hint}. If the disks are separate, mount each by UUID=, and upgrade polity on all their nodes"

@@ -79,8 +79,8 @@ def _give_way_to_pin(tie: ManagedService, supervisor: SupervisorState, stopped: 
         systemd.systemctl("start", "--", tie.supervisor)
         if not stopped:
             raise
-        result = "was restarted" if _start_again(stopped) else "is down until the pin ends"
-        late = f"But the pin came when the stop had begun, so the service {result}"
+        result = "was restarted" if _start_again(stopped) else "is down until you unpin it"
+        late = f"However, the stop had already begun when it was pinned, so the service {result}"
         raise Pinned(f"{error}. {late}", hint=error.hint) from None
 
 

@@ -114,7 +114,7 @@ def state_of(tie: ManagedService, limit_s: float = _START_S) -> SupervisorState:
     while (state := look_at(tie)) is None:
         if not patience.left_s():
             raise Unfit(
-                f"{tie.supervisor} does not answer",
+                f"{tie.supervisor} is not responding",
                 hint=f"see `systemctl status {shell_word(tie.supervisor)}`, and run this command again",
             )
         sleep(_POLL_S)
@@ -196,6 +196,6 @@ def _settings_of(line: SupervisorCommand) -> Settings:
 
 def blocked_error(left: str) -> Unfit:
     return Unfit(
-        f"the service's set-up was not changed, because its work may still be on this node: {left}",
-        hint="end that work, and run this command again. See also `polity service unblock --help`",
+        f"the service's definition was not changed, because it may still be running on this node: {left}",
+        hint="stop it manually, and run this command again. See also `polity service unblock --help`",
     )

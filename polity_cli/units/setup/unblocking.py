@@ -60,7 +60,10 @@ def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
         return
     after = disk_pins.restore_pause(session, role, tenure, deadline).tenure
     if after is None or not after.is_paused:
-        raise OutcomeUnknown(f"{role} may not be back in its pause, and stays blocked", hint="run this again")
+        raise OutcomeUnknown(
+            f"{role} is still blocked, because polity could not confirm that it is paused again",
+            hint="run this command again",
+        )
 
 
 def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:

@@ -75,8 +75,8 @@ def _meant_by(name: str, targets: list[Target]) -> Target | None:
         definitions = [target.definition for target in found]
         choices = [f"{shell_word(each.members[-1])} for the role {each.role}" for each in definitions]
         raise BadInput(
-            f"{name} is the name of one role, and a member of another",
-            hint=f"give the whole name of a member: {', or '.join(choices)}",
+            f"{name} is ambiguous: it is the name of one role, and a resource of another",
+            hint=f"use the full name of a unit or address: {', or '.join(choices)}",
         )
     return found[0] if found else None
 
@@ -88,13 +88,15 @@ def check_can_let_go(target: Target) -> None:
         return
     if not (supervisor.holds or supervisor.has_let_go):
         raise Unfit(
-            f"{target.definition.text} does not run on this node",
-            hint="leave out --keep-running here, and give it last, on the node that runs the service",
+            f"{target.definition.text} is not running on this node",
+            hint="leave out --keep-running here. Use it on the node that runs the service, after removing "
+            "the standbys",
         )
     if not supervisor.takes_orders:
         raise Unfit(
-            f"{target.tie.supervisor} is of an earlier version, and cannot end without its members",
-            hint="when the service may stop, leave out --keep-running",
+            f"{target.tie.supervisor} is running an older version, which cannot exit without stopping the "
+            "service",
+            hint="when you can afford downtime, run this command without --keep-running",
         )
 
 
@@ -108,7 +110,9 @@ def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
             hint="remove the service there first, without --keep-running",
         )
     if users.obstacle:
-        raise Unfit(f"{role} might run twice: {users.obstacle}", hint="try again when all nodes answer")
+        raise Unfit(
+            f"{role} might run twice: {users.obstacle}", hint="try again when all nodes are reachable"
+        )
 
 
 def remove(target: Target, *, keeps_running: bool) -> None:
@@ -133,12 +137,12 @@ def let_go(tie: ManagedService) -> None:
     try:
         error = control.order(tie, ControlCommand.LET_GO, Deadline(reloading.LIMIT_S))
     except TimeoutError:
-        error = "it does not answer"
+        error = "it is not responding"
     supervisor = state_of(tie)
     if error or not supervisor.has_let_go:
         supervisor.check_unpinned()
         raise Unfit(
-            f"{tie.supervisor} has not let go of its members: {error or 'they have just stopped'}",
+            f"{tie.supervisor} could not leave its units running: {error or 'they have just stopped'}",
             hint="see `polity status`, and run this command again",
         )
 

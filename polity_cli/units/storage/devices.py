@@ -33,7 +33,9 @@ def sources_of(definition: Definition) -> list[str]:
             sources.append(source)
         elif source != "tmpfs" and not is_on_member:
             name = disks.common_name(source)
-            raise Unfit(f"--fence disk cannot guard {unit}: {name} is no block device", hint=OTHER_FENCES)
+            raise Unfit(
+                f"--fence disk cannot protect {unit}: {name} is not a block device", hint=OTHER_FENCES
+            )
     return sources
 
 
@@ -98,15 +100,17 @@ def _with_label(label: str) -> str:
 
 def _missing(what: str) -> Unfit:
     return Unfit(
-        f"this node does not see {what}",
-        hint="attach the disk. For LVM or LUKS, name volume-group@NAME or luks-volume@NAME before the mount",
+        f"this node cannot find {what}",
+        hint="attach the disk. For LVM or LUKS, list volume-group@NAME or luks-volume@NAME before the mount",
     )
 
 
 def _lowest(name: str) -> Iterator[str]:
     folder = _folder(name)
     if _has_btrfs_siblings(name):
-        raise Unfit(f"--fence disk cannot guard the btrfs of several devices on {name}", hint=OTHER_FENCES)
+        raise Unfit(
+            f"--fence disk cannot protect the multi-device btrfs file system on {name}", hint=OTHER_FENCES
+        )
     if os.path.exists(f"{folder}/partition"):
         yield from _lowest(os.path.basename(os.path.dirname(os.path.realpath(folder))))
     elif name.startswith("dm-") and not is_multipath(name):

@@ -73,7 +73,9 @@ class ScsiDisk:
 
     def check_support(self) -> None:
         if f"{_TYPE_NAME}: 0" in self._capabilities():
-            raise Unfit(f'{self.path} lacks the reservation "{_TYPE_NAME}"', hint=devices.OTHER_FENCES)
+            raise Unfit(
+                f'{self.path} does not support the reservation type "{_TYPE_NAME}"', hint=devices.OTHER_FENCES
+            )
 
     @property
     def can_persist(self) -> bool:
@@ -168,7 +170,7 @@ class ScsiDisk:
             except Unsupported:  # the disk looks at the empty data only after the reservation has let it pass
                 continue
             except Unfit as error:
-                logger.debug("skips a path, because %s", error)
+                logger.debug("skipping a path, because %s", error)
         return blocked
 
     def unregister(self, key: int, paths: list[str] | None = None) -> None:
@@ -209,11 +211,14 @@ class ScsiDisk:
             except (Conflict, Unsupported):
                 raise
             except Unfit as error:
-                logger.debug("tries the next path, because %s", error)
+                logger.debug("trying the next path, because %s", error)
         return _persist(last, *options)
 
     def _garbled(self, output: str) -> Unfit:
-        return Unfit(f"sg_persist has an unknown answer for {self.path}: {output!r}", hint="report this")
+        return Unfit(
+            f"unexpected output from sg_persist for {self.path}: {output!r}",
+            hint="report this as a bug in polity",
+        )
 
 
 class MultipathDisk(ScsiDisk):
@@ -230,7 +235,7 @@ class MultipathDisk(ScsiDisk):
     def check_support(self) -> None:
         if not re.search(r'^\s*reservation_key\s+"?file', self._ask_daemon("show", "config"), re.MULTILINE):
             raise Unfit(
-                f"multipathd would not register a path of {self.path} that returns",
+                f"multipathd would not register a failed path of {self.path} again when it recovers",
                 hint="put `reservation_key file` into the section `defaults` of /etc/multipath.conf, and "
                 "run `multipathd reconfigure`",
             )
@@ -244,7 +249,8 @@ class MultipathDisk(ScsiDisk):
         done = run("multipathd", *words)
         if done.returncode:
             raise Unfit(
-                f"multipathd does not answer for {self.path}", hint="see `systemctl status multipathd`"
+                f"multipathd did not respond to a query about {self.path}",
+                hint="see `systemctl status multipathd`",
             )
         return done.stdout
 
@@ -255,7 +261,7 @@ def disk_named(name: str) -> ScsiDisk:
     parts = devices.parts_of(name) if is_multipath else [name]
     if not all(part.startswith("sd") for part in parts):
         raise Unfit(
-            f"--fence disk cannot reserve {devices.path_of(name)}, which is no SCSI disk",
+            f"--fence disk cannot reserve {devices.path_of(name)}, which is not a SCSI disk",
             hint=f"attach the disk by iSCSI or as a SCSI LUN; or {devices.OTHER_FENCES}",
         )
     return MultipathDisk(name) if is_multipath else ScsiDisk(name)
@@ -295,7 +301,7 @@ def _command(path: str, *words: str) -> str:
             f"{path} reports a reservation conflict", hint=f"`sg_persist -k {path}` lists its keys"
         )
     if done.returncode in _UNSUPPORTED:
-        raise Unsupported(f"{path} has no persistent reservations", hint=devices.OTHER_FENCES)
+        raise Unsupported(f"{path} does not support SCSI persistent reservations", hint=devices.OTHER_FENCES)
     if done.returncode in _NOT_READY:
         raise NotReady(f"{path} reports that it is not ready", hint=UNREACHABLE_HINT)
     return _output(path, done)
@@ -304,7 +310,7 @@ def _command(path: str, *words: str) -> str:
 def _output(path: str, done: subprocess.CompletedProcess[str]) -> str:
     if done.returncode:
         why = " ".join((done.stderr or done.stdout).split())
-        raise Unfit(f"a command to {path} has failed: {why}", hint=UNREACHABLE_HINT)
+        raise Unfit(f"a SCSI command to {path} failed: {why}", hint=UNREACHABLE_HINT)
     return done.stdout
 
 

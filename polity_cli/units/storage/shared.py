@@ -20,8 +20,10 @@ from polity_cli.wire.ties import Effect, ServiceProblem
 
 _SEARCH_S = 60.0
 """Between two searches for the disks while all is well. A volume group may grow."""
-_WHOLE_DISK_HINT = f"a reservation covers the whole disk, so give the role its own; or {devices.OTHER_FENCES}"
-_OWN_SESSION_HINT = "give each node an initiator name, and a session with the storage, of its own"
+_WHOLE_DISK_HINT = (
+    f"a reservation covers the whole disk, so use a dedicated disk for this role; or {devices.OTHER_FENCES}"
+)
+_OWN_SESSION_HINT = "make sure that each node has its own initiator name and its own session with the storage"
 
 
 class SharedDisks(Storage):
@@ -47,9 +49,12 @@ class SharedDisks(Storage):
             elif key.shares_node(found):
                 disk.check_saving(found.key)
             elif disk.is_registered(found.key):
-                raise Unfit(f"{disk.path} cannot tell this node from the holder", hint=_OWN_SESSION_HINT)
+                raise Unfit(
+                    f"{disk.path} cannot distinguish this node from the node that has reserved it",
+                    hint=_OWN_SESSION_HINT,
+                )
         return [
-            f"{disk.path} forgets its reservation when the storage restarts. Any node can then write to it, "
+            f"{disk.path} loses its reservation when the storage restarts. Any node can then write to it "
             f"until the holder reserves it again, about {self.check_s:g} s later"
             for disk in disks
             if not disk.can_persist
@@ -68,7 +73,8 @@ class SharedDisks(Storage):
             found = reservations.reservation_of_role(disk, self._role_key)
             if found and Key.of(self._definition.role, node).shares_node(found):
                 raise StillWorking(
-                    f"nothing was tried: {node} was the last to hold {self._definition.role}",
+                    f"the fence was not tested: {node} was the last to hold {self._definition.role}, and "
+                    "still has the reservation",
                     hint="run this while another node holds the role",
                 )
             if found is None:
@@ -79,7 +85,9 @@ class SharedDisks(Storage):
             paths = disk.paths()
             for path in paths:
                 if not scsi.refuses_writes(path):
-                    raise Unfit(f"{path} is reserved, but does not refuse {node}", hint=_OWN_SESSION_HINT)
+                    raise Unfit(
+                        f"{path} is reserved, but still accepts writes from {node}", hint=_OWN_SESSION_HINT
+                    )
             over = "" if paths == [disk.path] else f", over {', '.join(paths)}"
             seen.append(f"{disk.path} refuses writes from {node}{over}")
         return seen
@@ -154,10 +162,14 @@ class SharedDisks(Storage):
         except PolityError as error:
             text = f"{disk.path} is no longer reserved for this node alone: {error}"
             yield ServiceProblem(
-                Effect.UNGUARDED, text, "polity keeps trying, which needs the disk and a quorum"
+                Effect.UNGUARDED,
+                text,
+                "polity keeps trying to reserve it; check that this node can reach the disk and a quorum",
             )
         else:
-            logger.warning("the keys of %s had changed, and %s has reserved it again", disk.path, access.node)
+            logger.warning(
+                "the reservation keys of %s had changed, so %s has reserved it again", disk.path, access.node
+            )
 
     def _key(self, access: Access) -> Key:
         return Key.of(self._definition.role, access.node, access.term)
@@ -170,7 +182,7 @@ class SharedDisks(Storage):
         names = devices.disks_below(self._definition, self._sources)
         if not names:
             raise Unfit(
-                f"--fence disk finds no disk below {self._definition.text}", hint=devices.OTHER_FENCES
+                f"--fence disk cannot find a disk for {self._definition.text}", hint=devices.OTHER_FENCES
             )
         self._disks = [scsi.disk_named(name) for name in names]
         self._search_at_s = boottime_s() + _SEARCH_S

@@ -44,13 +44,15 @@ class Adoption:
         """Return the result of the latest `check`. Once the lock is won, only its term counts."""
         if lock is None:
             return self._facts
-        return AdoptionFacts(True, "" if self.has_run_alone(lock) else "another node has had the work lock")
+        return AdoptionFacts(
+            True, "" if self.has_run_alone(lock) else "another node may have run the service in the meantime"
+        )
 
     def check(self, client: Client, stop: Stop) -> None:
         """Look for an obstacle, after a pause unless this is the first poll. Lasting silence is one."""
         if self._facts.is_checked and stop.wait(RETRY_S):
             return
-        why = "that has taken too long"
+        why = "acquiring the role took too long"
         while self._patience.left_s() and not stop.is_set():
             try:
                 with client.session(stop, QUERY_TIMEOUT_S) as session:
@@ -84,10 +86,10 @@ class Adoption:
             if tenure.is_paused:
                 return f"{seat} is paused"
             if tenure.holder not in (None, session.node):
-                return f"{tenure.holder} has {seat}"
+                return f"{tenure.holder} holds {seat}"
             worker = node_with_work(session, name, tenure, _soon())
             if worker not in (None, session.node):
-                return f"the work of {seat} may still be on {worker}"
+                return f"{seat} may still be running on {worker}"
         self._free_locks.setdefault(lock_of(seat), tenure)
         return ""
 

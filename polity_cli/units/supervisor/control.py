@@ -144,7 +144,7 @@ class Control:
                     case ControlCommand.STEP_DOWN:
                         error = self.orders.submit(StepDown())
                     case _:
-                        error = "the supervisor does not know this order"
+                        error = "the supervisor does not support this request"
                 caller.send((error or _OK).encode(errors="replace"))
 
     def _reload(self) -> str:
@@ -174,7 +174,7 @@ class Control:
         is_rolling_back = self._record is not None and self._record.is_rolling_back
         if is_rolling_back and change is not None and change.failure and line == change.previous_line:
             # Without a restart, the rollback has already stopped the units that leave the group.
-            return "a failed change is rolled back" if change.restarts else ""
+            return "a failed change is being rolled back" if change.restarts else ""
         return line_change.restart_cause(self._line, line)
 
 
@@ -235,9 +235,9 @@ def order(tie: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
         except (ConnectionError, BlockingIOError):
             sleep(_RETRY_S)
         except FileNotFoundError:
-            return "the supervisor has ended"
+            return "the supervisor has exited"
         else:
-            return "" if answer == _OK else answer or "the supervisor has ended"
+            return "" if answer == _OK else answer or "the supervisor has exited"
     raise TimeoutError
 
 

@@ -90,7 +90,7 @@ class WorkLockManager:
             if lock.is_pinned and lock.holder != session.node:
                 raise Busy(f"{seat} is pinned to {lock.holder}")
             if self._lacks_polity:
-                raise Busy(f"{session.node} must first free its work locks")
+                raise Busy(f"{session.node} must first release its work locks")
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
         """Pin the lock to this node, for the run that stands by. Raises Busy, and other errors of polity."""
@@ -113,7 +113,7 @@ class WorkLockManager:
             return
         if later.is_pinned and role is not None and self._may_have_moved(role, later):
             return
-        logger.debug("%s: follows its lock to %s", self._node.job.role, later)
+        logger.debug("%s: the work lock continues as %s", self._node.job.role, later)
         self.renewals = renewals.continued_in(later)
 
     def _may_have_moved(self, role: Renewals, pin: Tenure) -> bool:
@@ -159,7 +159,10 @@ class WorkLockManager:
                 if held := self._lock.resume(stop):
                     return held
                 if lost and removal and self._lock.was_unblocked(lost.held, stop):
-                    logger.debug("%s: forgives the stop commands, because of an unblock", self._node.job.role)
+                    logger.debug(
+                        "%s: skipping the failed stop commands, because the role was unblocked",
+                        self._node.job.role,
+                    )
                     removal.forgive()
                 self._double_mounts.watch(lease_of(lost) if lost else None, stop)
             except PolityError:
@@ -182,7 +185,10 @@ class WorkLockManager:
                     renewals.put(-inf, outcome.tenure)
             stop.wait(RETRY_S)
 
-        logger.debug("%s: proposes a lock that can lapse, because all timers run again", self._node.job.role)
+        logger.debug(
+            "%s: proposing a work lock that can expire, because all timers are running again",
+            self._node.job.role,
+        )
         return Task(propose)
 
     def _owe(self) -> None:

@@ -68,7 +68,10 @@ class DoubleMounts:
         with suppress(PolityError), node.client.session(stop, QUERY_TIMEOUT_S) as session:
             other = _other_node_at_work(session, lock_of(node.job.role), lock)
         if other is not None and self._is_suspect(lock):
-            text = "%s: the disk was mounted here while %s had the lock, so its file system needs a check"
+            text = (
+                "%s: the disk was mounted here while the service was active on %s, so its file system may "
+                "be damaged"
+            )
             logger.error(text, node.job.role, other)
             self._reporter.describe(mounted_beside=other)
             self._is_reported = True

@@ -35,4 +35,4 @@ def changes_resources(old: SupervisorCommand, new: SupervisorCommand) -> bool:
 
 def lost_seat(seat: int, new: SupervisorCommand) -> str:
     """Return why the holder of this seat must give it up, or ""."""
-    return f"--max leaves no seat {seat}" if seat > int(new.value("max") or 1) else ""
+    return f"--max no longer includes seat {seat}" if seat > int(new.value("max") or 1) else ""

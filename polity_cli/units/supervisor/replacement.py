@@ -80,7 +80,7 @@ def try_out(command: Sequence[str]) -> float:
 def _cause_in(stderr: bytes) -> str:
     """Return polity's own message, which its hint follows, or else the end of Python's traceback."""
     own = [line for line in stderr.splitlines() if line.startswith(b"polity: ")]
-    return last_line(own[-1].removeprefix(b"polity: ") if own else stderr) or "it gives no reason"
+    return last_line(own[-1].removeprefix(b"polity: ") if own else stderr) or "it printed no error message"
 
 
 def execute(command: Sequence[str], package: Package, notify_socket: str) -> NoReturn:

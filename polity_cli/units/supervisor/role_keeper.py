@@ -138,7 +138,9 @@ class RoleKeeper:
 
     def _on_regained(self, tenure: Tenure | None) -> None:
         if tenure is not None and self.renewals is not None:
-            logger.info("%s takes %s back, because its work is pinned", tenure.holder, self.held.job.role)
+            logger.info(
+                "%s reacquired %s, because the service is pinned to it", tenure.holder, self.held.job.role
+            )
             self.renewals = self.renewals.continued_in(tenure)
 
     # Giving back
@@ -159,7 +161,7 @@ class RoleKeeper:
             except PolityError:
                 stop.wait(RETRY_S)
 
-        logger.debug("%s: gives the role back early, because the stop is blocked", held.job.role)
+        logger.debug("%s: releasing the role early, because the stop is blocked", held.job.role)
         return Task(drop)
 
     def releasing(self, ended: Ended, *, to_pause: bool = False) -> Task:
@@ -195,7 +197,9 @@ def _restore_pause(held: HeldRole) -> None:
 def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
     """Return this node's new tenure, or None after a pause for the next attempt."""
     role = held.job.role
-    logger.debug("%s: asks for the role, because term %d has left the pinned work", role, other.term)
+    logger.debug(
+        "%s: requesting the role, because term %d moved it away from the pinned service", role, other.term
+    )
     deadline = Deadline(QUERY_TIMEOUT_S)
     with suppress(PolityError), held.session(QUERY_TIMEOUT_S, stop) as session:
         if other.is_vacant:

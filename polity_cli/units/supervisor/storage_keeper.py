@@ -26,7 +26,7 @@ from polity_cli.wire.fence import Fence
 from polity_cli.wire.ties import Effect, ServiceProblem
 
 _HINT = "check the storage, and this node's connection to it"
-_HANGS = ServiceProblem(Effect.DOUBTFUL, "the storage does not answer", _HINT)
+_HANGS = ServiceProblem(Effect.DOUBTFUL, "the storage is not responding", _HINT)
 
 
 class _StorageGoal(Enum):
@@ -191,7 +191,7 @@ class StorageKeeper:
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
             flaw = ServiceProblem(
-                Effect.DOUBTFUL, f"--fence disk waits for the voters: {error}", "see `polity status`"
+                Effect.DOUBTFUL, f"--fence disk is waiting for the voters: {error}", "see `polity status`"
             )
             condition = shift.result.condition._replace(flaws=(flaw,))
         return shift.result._replace(condition=condition), pause_s
@@ -229,4 +229,4 @@ def confirm(lock: HeldRole, over: Stop) -> None:
     except Unfit as error:
         raise NoQuorum(str(error)) from None
     if tenure.holder != lock.node or over.is_set():
-        raise Busy(f"{lock.node} has the work lock no longer")
+        raise Busy(f"{lock.node} no longer holds the work lock")

@@ -53,7 +53,10 @@ class SupervisorReplacement:
         try:
             self._node.fences[Fence(order.fence or Fence.NONE)].timeout_s()
         except ValueError:
-            return "it is too old for that fence; give the old line, and run `polity service reload`"
+            return (
+                "the running supervisor is too old for that fence; restore the previous definition, and run "
+                "`polity service reload`"
+            )
         except Unfit as error:
             return str(error)
         return ""
@@ -82,7 +85,9 @@ class SupervisorReplacement:
                 self._pending = self._pending._replace(error=error)
 
         role = self._node.job.role
-        logger.debug("%s: prolongs its lease, because a new program needs %.1f s", role, order.start_s)
+        logger.debug(
+            "%s: extending the lease, because the new program needs %.1f s to start", role, order.start_s
+        )
         return Task(prolong, on_result)
 
     def replace_program(self, decision: Decision) -> None:

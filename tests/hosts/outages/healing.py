@@ -46,14 +46,14 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
     role = problem["role"]
     if role not in (*ROLES, *JOBS):
         return
-    if view.is_blocked_by_removal(role) and "no longer has the service" in problem["hint"]:
+    if view.is_blocked_by_removal(role) and "the service was removed from it" in problem["hint"]:
         yield polity("service unblock", NODES[0], role, "--yes", role=role)
     nodes = view.having(role)
     if not nodes:
         yield polity("forget", NODES[0], role, role=role)
     if role in JOBS_WITH_DB and problem["level"] == "error" and view.holder("db") not in nodes:
         yield from (polity("job remove", node, role, role=role) for node in nodes)
-    if problem["kind"] == "missed" and "`polity job add` and time zone on all nodes" in problem["hint"]:
+    if problem["kind"] == "missed" and "and set the same time zone on them" in problem["hint"]:
         words = role, "--at=@yearly", "--lease=10", "--with=db", "--", "/usr/local/bin/work", role
         yield from (polity("job add", node, *words, role=role) for node in nodes)
     named = re.findall(r"\bon (db\d)", problem["hint"])

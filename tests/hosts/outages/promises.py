@@ -69,7 +69,7 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
         case "upgrade":
             return _are_supervisors_new(result) and result.at_exit.agent != result.at_start.agent
         case "rebalance":
-            busy = {"db"} if "the job dump runs with it" in result.output else set()
+            busy = {"db"} if "its job dump is running" in result.output else set()
             return all(_is_balanced(role, before, after) for role in set(ROLES) - busy)
         case "clear":
             hints = [it["hint"] for it in after.problems if it["role"] == role]

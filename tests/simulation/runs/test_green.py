@@ -62,7 +62,7 @@ def test_a_service_that_fails_while_the_drain_waits_is_not_left_down(monkeypatch
     script = Script((("n1", Fault.KILLED),), drains=True, has_health=True, drain_limits_s=limits_s)
     simulation = simulate(script)
     assert simulation.outcomes[0] == "refused"
-    assert any("has not come up elsewhere" in line for line in simulation.environment.lines)
+    assert any("did not come up on another node" in line for line in simulation.environment.lines)
 
 
 def test_a_repeated_drain_does_not_go_by_the_times_of_a_wrong_clock():

@@ -62,7 +62,7 @@ def test_the_last_standby_is_not_drained_while_the_service_needs_it(name: str, m
     def only_beside_drained_holders(self, session, view):
         obstacle = shipped(self, session, view)
         is_alive = all(it.status == "alive" for it in session.members())
-        return obstacle if obstacle and "is leaving" in obstacle.text and is_alive else None
+        return obstacle if obstacle and "is moving off" in obstacle.text and is_alive else None
 
     monkeypatch.setattr(NodeChecks, "_needed_as_standby", only_beside_drained_holders)
     assert any(map(loses_the_service, SEARCHES[name]))

@@ -70,7 +70,7 @@ def test_the_pause_outlasts_the_pin(end):
 def test_resume_and_another_node_are_refused_under_the_pin():
     done = _play(PAUSE, PIN, Incident(12.0, "n0", Repair.RESUME), Incident(13.0, "n0", Repair.PIN))
     resume, second_pin = done.complaints
-    assert "was pinned during its pause" in resume
+    assert "was pinned while it was paused" in resume
     assert "is pinned to n1" in second_pin
 
 

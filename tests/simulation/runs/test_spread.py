@@ -328,7 +328,7 @@ def test_a_service_that_fails_on_its_target_returns_and_nothing_more_moves():
         began_s = fleet.net.now_s
         error = fleet.command(Rebalance().run)
         assert isinstance(error, StillWorking)
-        assert "has not come up on n2" in str(error)
+        assert "did not come up on n2" in str(error)
         assert "is up again on n0" in str(error)
         assert [event.node for event in fleet.starts_after(began_s)] == ["n2", "n0"]
 

@@ -179,12 +179,12 @@ def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):
     play(Script(incidents, stops_s=(0.1,)))
     steps = [
         "clears the node, because",
-        "stands by, because",
+        "becomes a standby, because",
         "may start, because it has the work lock (term 1)",
-        "arms the watchdog device",
+        "arming the watchdog device",
         "drops its deadline, because",
         "has a deadline again, because",
-        "proposes a lock that can lapse, because",
+        "proposing a work lock that can expire, because",
         "gives the work lock back, because all members are gone",
     ]
     positions = ["\n".join(lines).index(step) for step in steps]

@@ -65,7 +65,7 @@ class MemberKind(ABC):
             return ServiceProblem(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
         if state["LoadState"] != LoadState.LOADED:
             return ServiceProblem(
-                Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` says why"
+                Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` shows why"
             )
         return None
 
@@ -89,9 +89,9 @@ class MemberKind(ABC):
         """Yield what a tie cannot do for the unit."""
         if not definition.fences(self.name) and self.may_outlive_processes(state):
             yield (
-                f"the work of {self.name} may outlive its processes. If this node is cut off and cannot end "
-                "that work in time, another node starts beside it. --fence watchdog or --fence manual "
-                "prevents that"
+                f"killing the processes of {self.name} may not be enough to stop it. If this node is "
+                "partitioned and cannot stop it in time, it will be active on two nodes. Use --fence "
+                "watchdog or --fence manual to prevent that"
             )
 
     @abstractmethod

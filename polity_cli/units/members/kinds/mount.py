@@ -25,7 +25,7 @@ from polity_cli.wire.ties import Effect, ServiceProblem
 FSTAB = "/etc/fstab"
 DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
 """systemd starts these for a mount even if a condition skips the mount itself."""
-_FSTAB_HINT = "give the mount a line with the option noauto in /etc/fstab, and run `systemctl daemon-reload`"
+_FSTAB_HINT = "list the mount in /etc/fstab with the option noauto, and run `systemctl daemon-reload`"
 _TERM_S = 0.5
 """From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
 
@@ -42,7 +42,7 @@ class MountKind(MemberKind):
             return
         needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
         if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
-            raise BadInput(f"each node needs its own {point}", hint="name only a mount that the nodes share")
+            raise BadInput(f"each node needs its own {point}", hint="list only mounts that the nodes share")
 
     def flaw_of_file(self, state: State) -> ServiceProblem | None:
         flaw = super().flaw_of_file(state)
@@ -168,7 +168,7 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
     for point in sorted(points - {state["Where"] for state in members.values()}):
         text = f"{point} is on {mount.device} too, which only one node may use"
         yield ServiceProblem(
-            Effect.DOUBTFUL, text, "name all mounts of that device in one `polity service add`"
+            Effect.DOUBTFUL, text, "list all mounts of that device in one `polity service add`"
         )
 
 

@@ -27,7 +27,7 @@ _REMAINS_S = 4.0
 
 
 class ServiceKind(MemberKind):
-    missing_unit_hint = "install it. `systemctl list-unit-files` has the names"
+    missing_unit_hint = "install it, or check the name with `systemctl list-unit-files`"
     missing_file_hint = "install the program"
 
     # Admission and inspection
@@ -36,28 +36,37 @@ class ServiceKind(MemberKind):
         for part in systemd.show(parts_of(state), ["ActiveState"]):
             if is_running(state) and part["ActiveState"] == ActiveState.FAILED:
                 raise BadInput(
-                    f"{part['Id']} has failed, which polity would take for a failure of {self.name}",
-                    hint=f"`systemctl status {shell_word(part['Id'])}` says why. Start it, or mask it if "
+                    f"{part['Id']} has failed, which polity would treat as a failure of {self.name}",
+                    hint=f"`systemctl status {shell_word(part['Id'])}` shows why. Start it, or mask it if "
                     f"{self.name} does not need it",
                 )
         if self._has_lost_its_daemon(state):
             raise BadInput(
-                f"{self.name} is active without a process, which polity would take for a failure",
-                hint="restart it if its daemon has died, or give it Type=oneshot if it has none",
+                f"{self.name} is active without a process, which polity would treat as a failure",
+                hint="restart it if its daemon has died, or set Type=oneshot if it has no daemon",
             )
 
     def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if re.search(r"\bpolity(_cli)? (run|service) ", state["ExecStart"]):
-            where = f"`systemctl cat {shell_word(self.name)}` shows where"
-            hint = f"{where}. Remove a role.conf, and run `systemctl daemon-reload`"
-            yield ServiceProblem(Effect.DOUBTFUL, f"{self.name} runs under a role already", hint)
+            where = f"`systemctl cat {shell_word(self.name)}` shows where it calls polity"
+            hint = (
+                f"{where}. Remove that call (for example, a role.conf drop-in), and run `systemctl "
+                "daemon-reload`"
+            )
+            yield ServiceProblem(Effect.DOUBTFUL, f"{self.name} already runs under a role", hint)
         if is_task(state):
             hint = "schedule it with `polity job add` instead"
-            yield ServiceProblem(Effect.UNFIT, f"{self.name} is a job, which ends by itself", hint)
+            yield ServiceProblem(
+                Effect.UNFIT,
+                f"{self.name} is a job that exits when it is done, not a long-running service",
+                hint,
+            )
         if "yes" in (state["RefuseManualStart"], state["RefuseManualStop"]):
             yield ServiceProblem(
-                Effect.UNFIT, f"{self.name} refuses to be started or stopped", "tie the unit that starts it"
+                Effect.UNFIT,
+                f"{self.name} refuses to be started or stopped",
+                "add the unit that starts it instead",
             )
         yield from login_sessions.flaws(state)
 
@@ -69,7 +78,7 @@ class ServiceKind(MemberKind):
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         if state["Type"] == ServiceType.ONESHOT and not self._can_be_undone(state):
-            yield f"{self.name} has no ExecStop=, so nothing undoes what it has set up"
+            yield f"{self.name} has no ExecStop=, so its changes are not undone when the role moves"
         yield from super().caveats(definition, state)
         if state["OnFailure"]:
             yield f"OnFailure= of {self.name} may not run any more, because polity handles its failures"
@@ -179,7 +188,12 @@ RestartPreventExitStatus=
         if debt is None:
             return ""
         if self.name not in steps.debts:
-            logger.debug("%s: owes %s=, because its result is %s", self.name, debt.keys[0], state["Result"])
+            logger.debug(
+                "%s: %s= has to run again, because the unit's result is %s",
+                self.name,
+                debt.keys[0],
+                state["Result"],
+            )
         steps.debts[self.name] = debt
         attempt = steps.attempts.get((self.name, "undo"))
         if not steps.is_forgiven:

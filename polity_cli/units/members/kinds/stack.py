@@ -28,7 +28,7 @@ class StackKind(ContainerKind):
     def _workload(self, state: State) -> Stack:
         command = ComposeCommand.of(state)
         if command is None:
-            raise Unfit(f"{self.name} starts no stack any more")
+            raise Unfit(f"{self.name} no longer starts a Compose stack")
         return Stack(command)
 
     # Admission and inspection
@@ -46,10 +46,10 @@ class StackKind(ContainerKind):
 
     def _check_running(self, stack: Stack, state: State) -> None:
         if not stack.containers():
-            raise BadInput(f"polity finds no container of {self.name}", hint=self._naming_hint)
+            raise BadInput(f"polity cannot find any container of {self.name}", hint=self._naming_hint)
         if lost := self._stack_watch.judge(stack, state).lost:
             raise BadInput(
-                f"{lost}, which polity would take for a failure",
+                f"{lost}, which polity would treat as a failure",
                 hint="start the container again, or take its service out of the stack",
             )
 
@@ -75,7 +75,10 @@ class StackKind(ContainerKind):
             stack.containers()
         if stack.uncertain:
             names = ", ".join(stack.uncertain)
-            text = f"polity cannot tell whether {self.name} starts {names}, and does not check that"
+            text = (
+                f"polity cannot determine whether {self.name} starts {names}, and does not monitor those "
+                "containers"
+            )
             hint = (
                 f"make `{shlex.join(stack.command.words)} config` work on this node, or {self._naming_hint}"
             )
@@ -95,7 +98,7 @@ class StackKind(ContainerKind):
 
     @property
     def _naming_hint(self) -> str:
-        return f"give each call of Compose in {self.name} the present name of its project, as `-p NAME`"
+        return f"add `-p NAME` with the current project name to every Compose command in {self.name}"
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         for flaw in self.blind_spots(definition, state):

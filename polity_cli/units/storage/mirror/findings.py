@@ -110,11 +110,11 @@ def _cause(view: MirrorView) -> str:
     if view.current is Current.UNCONFIRMED:
         return f"its disk does not match the one recorded as having the latest data for {name}"
     if view.current is Current.OTHER:
-        return f"only {view.only_copy_on} has had a current copy of {name}{since}"
+        return f"{view.only_copy_on} has had the only up-to-date copy of {name}{since}"
     if not half.is_usable:
         return f"its copy of {name} is incomplete"
     if not half.is_proven:
-        return f"its copy of {name} may be stale, and the other half has not confirmed it"
+        return f"its copy of {name} may be stale until the other DRBD node confirms it"
     if view.may_promote:
         return f"{name} is no longer primary"
-    return f"the voters have not said which copy of {name} is current"
+    return f"the voters have not confirmed which copy of {name} is up to date"

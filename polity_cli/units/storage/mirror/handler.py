@@ -96,7 +96,7 @@ def win(session: Session, note: Note) -> str:
     A mark that names this copy already needs a new term too, because its release may be in flight.
     """
     if not has_lock(session, note):
-        return f"{session.node} does not have the work lock of {note.role}"
+        return f"{session.node} does not hold the work lock of {note.role}, so it may not write alone"
     copy = Copy(session.node, note.disk_id)
     mark = marks.read(session, note.resource)
     half = drbd.observe(note.minor)._replace(was_proven=note.was_proven)

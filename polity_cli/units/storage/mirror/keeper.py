@@ -230,7 +230,7 @@ class MirrorController:
         """Use a newly read configuration, and make DRBD's handlers use the same file. Raises Unfit."""
         if (resource.name, resource.minor) != (self.resource.name, self.resource.minor):
             raise Unfit(
-                f"the name or device of DRBD's resource {self.resource.name} has changed",
+                f"the name or device of the DRBD resource {self.resource.name} has changed",
                 hint="undo that change, or complete it on both nodes and run `polity service reload`",
             )
         self.resource = resource
@@ -290,7 +290,7 @@ class MirrorController:
     def administer(self, *words: str) -> None:
         """Run a command of drbdadm, and log it unless it keeps failing. Raises Unfit."""
         if not self.repair_error:
-            logger.info("runs `drbdadm %s %s`", " ".join(words), self.resource.name)
+            logger.info("running `drbdadm %s %s`", " ".join(words), self.resource.name)
         options = configuration.drbdadm_options(self.resource.fallback)
         drbd.run("drbdadm", *words, *options, self.resource.name)
 

@@ -23,8 +23,9 @@ def close_sockets() -> None:
     _list_sockets("--kill")
     if _list_sockets():
         raise Unfit(
-            "the NFS server still has sockets, through which it could confirm the frozen writes",
-            hint="reboot this node if that lasts: its kernel may lack CONFIG_INET_DIAG_DESTROY",
+            "the NFS server still has sockets open, so it could acknowledge writes that DRBD will discard",
+            hint="if this persists, reboot this node: its kernel may be built without "
+            "CONFIG_INET_DIAG_DESTROY",
         )
 
 

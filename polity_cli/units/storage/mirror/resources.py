@@ -86,8 +86,8 @@ def find(device: str) -> Resource:
         if resource.is_at(device):
             return resource._replace(fallback=fallback)
     raise Unfit(
-        f"no resource of DRBD has {device} in a section `on {host}`",
-        hint="compare the mount with `drbdadm dump`, and name the device as /dev/drbdN",
+        f"no DRBD resource defines {device} in an `on {host}` section",
+        hint="compare the mount with `drbdadm dump`, and specify the device as /dev/drbdN",
     )
 
 
@@ -136,12 +136,13 @@ def find_supported(sources: Sequence[str]) -> Resource:
     """Return the resource of these mounts. Raises Unfit for a set-up that polity does not support."""
     if len(set(sources)) != 1 or devices_below(sources[0]) != [sources[0]]:
         raise Unfit(
-            f"--fence disk needs one /dev/drbdN directly below all mounts, and not {', '.join(sources)}",
-            hint="name that device in fstab, and put LVM or LUKS below DRBD; or choose another fence",
+            "--fence disk needs all mounts to be directly on one /dev/drbdN device, but they are on "
+            f"{', '.join(sources)}",
+            hint="use that device in /etc/fstab, and put LVM or LUKS below DRBD; or choose another fence",
         )
     version = drbd.version()
     if not version.startswith("8.4."):
-        raise Unfit(f"--fence disk needs DRBD 8.4, and the kernel has {version}", hint=_OTHER_FENCES)
+        raise Unfit(f"--fence disk needs DRBD 8.4, but the kernel has {version}", hint=_OTHER_FENCES)
     resource = find(sources[0])
     if not resource.is_simple or resource.options.get("meta-disk") != "internal":
         raise Unfit(
@@ -159,7 +160,7 @@ def flaws(resource: Resource) -> Iterator[ServiceProblem]:
     if not resource.asks_polity:
         lines.append(f'handlers {{ fence-peer "{command}"; }}')
     if lines:
-        text = f"DRBD's resource {resource.name} lacks `{' '.join(lines)}`"
+        text = f"DRBD resource {resource.name} is missing `{' '.join(lines)}`"
         hint = (
             "merge the missing lines into the file in /etc/drbd.d on both nodes, with one section of each "
             f"name, and {adjust}. From then until `add` succeeds, a lost link freezes the writes"

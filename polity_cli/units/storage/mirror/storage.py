@@ -22,7 +22,7 @@ from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
 from polity_cli.wire.ties import Effect, ServiceProblem
 
-_DRBD_HINT = "see `drbdadm dump` and the kernel's log"
+_DRBD_HINT = "see `drbdadm dump` and `journalctl -k`"
 _PROMOTION_S = 60.0
 """DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
 _PREEMPT_S = 15.0
@@ -88,8 +88,9 @@ class MirrorStorage(Storage):
         half = drbd.observe(resource.minor)
         if half.is_primary and not (half.is_up_to_date and half.sees_peer_disk):
             raise Unfit(
-                f"{resource.name} is primary on {node}, and polity cannot tell whether that copy is current",
-                hint="connect both halves with their disks first; /proc/drbd shows their state",
+                f"{resource.name} is primary on {node}, but polity cannot verify that this copy is up to "
+                "date",
+                hint="first connect both DRBD nodes, with their disks attached; /proc/drbd shows their state",
             )
         return [f"{flaw.text}; {flaw.hint}" for flaw in resources.warnings(resource)]
 
@@ -111,7 +112,7 @@ class MirrorStorage(Storage):
                     Effect.DOUBTFUL,
                     f"DRBD's resource {resource.name} has neither fencing nor a quorum, so a stale copy can "
                     "take over, and confirmed writes are then lost",
-                    "give --fence disk on each node; `polity service add` prints the lines that DRBD needs",
+                    "use --fence disk on each node; `polity service add` prints the settings that DRBD needs",
                 )
 
     def prove_refusal(self, node: str) -> list[str]:
@@ -123,8 +124,8 @@ class MirrorStorage(Storage):
             os.close(os.open(device, os.O_WRONLY))
         except OSError as error:
             if error.errno != errno.EROFS:
-                raise Unfit(f"nothing was tried: {error}", hint="see /proc/drbd") from None
-            return [f"{device} refuses writes from {node}, and DRBD is set to ask polity"]
+                raise Unfit(f"the fence was not tested: {error}", hint="see /proc/drbd") from None
+            return [f"{device} refuses writes from {node}, and DRBD uses polity as its fence-peer handler"]
         raise Unfit(f"{device} accepts writes from {node}", hint=f"run `drbdadm secondary {resource.name}`")
 
     def is_fenced(self) -> bool:
@@ -136,7 +137,7 @@ class MirrorStorage(Storage):
             handler.forget_proof(resources.find(device).name)
 
     def unfence(self, session: Session) -> None:
-        raise Unfit("DRBD still asks polity, until you replace the lines `fencing` and `fence-peer`")
+        raise Unfit("DRBD keeps calling polity until you change its `fencing` and `fence-peer` settings")
 
     # For the supervisor
 
@@ -202,7 +203,10 @@ class MirrorStorage(Storage):
         silence()
         if nfs.is_member(self._definition):
             nfs.close_sockets()
-        logger.warning("%s: completes the frozen writes, whose writers are killed", keeper.resource.name)
+        logger.warning(
+            "%s: resuming the suspended writes, now that the writing processes have been killed",
+            keeper.resource.name,
+        )
         keeper.command("resume-io")
 
     def release(self, client: Client) -> None:

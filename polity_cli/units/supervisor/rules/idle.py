@@ -32,7 +32,7 @@ def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
     if transition := _end_or_clear(state, facts):
         return transition
     if not state.stopped_s:
-        return Transition(Mode.UNFIT, state, "checks its fitness, because a member was asked to start")
+        return Transition(Mode.UNFIT, state, "checks its eligibility, because a unit was asked to start")
     until = "until `systemctl start` or a boot"
     text = f"{facts.definition.text} was stopped, so this node does not stand by {until}"
     warn_at_s = state.since_s + RETRY_S  # a shutdown needs no warning
@@ -51,11 +51,17 @@ def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
         showing = SupervisorStatus(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
         decision = _patrolling(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
     elif BackgroundTask.NOTE_UNFIT in facts.busy:
-        return Transition(Mode.RELEASING, state, "withdraws its note, because the node is fit again")
+        return Transition(
+            Mode.RELEASING, state, "withdraws its `unfit` note, because the node is eligible again"
+        )
     elif facts.pending:
-        return Transition(Mode.RELEASING, state, "does not stand by yet, because it has an order")
+        return Transition(Mode.RELEASING, state, "is not a standby yet, because a request is pending")
     else:
-        return Transition(Mode.STANDING_BY, state, "stands by, because no member is here and the node is fit")
+        return Transition(
+            Mode.STANDING_BY,
+            state,
+            "becomes a standby, because no resource is active and the node is eligible",
+        )
     return request_rules.without_work(decision, facts)
 
 
@@ -64,7 +70,7 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if why := _why_withdraw(facts):
         return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
-    text = facts.role.news or f"stands for {facts.job.role}"
+    text = facts.role.news or f"requests the role {facts.job.role}"
     return _patrolling(state, facts, SupervisorStatus(text)).with_errand(BackgroundTask.STAND)
 
 
@@ -73,7 +79,7 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.role.lease is not None:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if facts.must_end or facts.adoption.obstacle:
-        return Transition(Mode.WITHDRAWING, state, "gives the adoption up", _on_adoption(facts))
+        return Transition(Mode.WITHDRAWING, state, "abandons the adoption", _on_adoption(facts))
     showing = SupervisorStatus(f"adopts {facts.definition.text}")
     decision = Decision(state, showing, Timers(), errands=(BackgroundTask.CHECK_ADOPTION,))
     is_ready = facts.adoption.is_checked and not facts.trouble
@@ -83,7 +89,7 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
 def withdrawing(state: RuleState, facts: Facts) -> Decision | Transition:
     if BackgroundTask.STAND in facts.busy:
         return Decision(state, SupervisorStatus("stops standing by"), Timers())
-    return ending.clear(state, facts, "it has no term")
+    return ending.clear(state, facts, "it has not started the service")
 
 
 def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -92,7 +98,7 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     if role.lost:
         return ending.clear(state, facts, role.lost, ending.lost(role.lost))
     if facts.must_end:
-        return ending.clear(state, facts, "the supervisor must end", ending.ASKED)
+        return ending.clear(state, facts, "the supervisor is exiting", ending.ASKED)
     if facts.adoption and facts.adoption.obstacle:
         return ending.clear(state, facts, "it cannot adopt")._replace(remarks=_on_adoption(facts))
     if why := facts.stray or (facts.trouble and facts.trouble.why):
@@ -122,23 +128,23 @@ def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
     if why := _why_clear(facts):
         return ending.clear(state, facts, why)
     if facts.must_end and BackgroundTask.NOTE_UNFIT in facts.busy:
-        return Transition(Mode.RELEASING, state, "withdraws its note, because it must end")
+        return Transition(Mode.RELEASING, state, "withdraws its `unfit` note, because it is exiting")
     if facts.must_end:
-        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+        return Transition(Mode.ENDED, state, "exits, because it was asked to")
     return None
 
 
 def _why_clear(facts: Facts) -> str:
-    return "it may have a work lock to free" if facts.lock.is_owed else facts.stray
+    return "it may have a work lock to release" if facts.lock.is_owed else facts.stray
 
 
 def _why_withdraw(facts: Facts) -> str:
     if facts.must_end:
-        return "the supervisor must end"
+        return "the supervisor is exiting"
     if facts.trouble:
         return facts.trouble.why
     if facts.pending and not facts.role.has_won:
-        return "it has an order"
+        return "a request is pending"
     return _why_clear(facts)
 
 

@@ -31,7 +31,7 @@ def without_work(decision: Decision, facts: Facts) -> Decision:
     if facts.pending is None:
         return decision
     if not isinstance(facts.pending.order, Replace):
-        return decision._replace(answer=f"{facts.definition.text} does not run on this node")
+        return decision._replace(answer=f"{facts.definition.text} is not running on this node")
     if facts.role.lease is None:
         return decision._replace(replaces=True)
     return replacing(decision, facts, facts.role.lease)
