@@ -412,7 +412,7 @@ class Agent:
                 if votes
                 else "it is not on the voter list, and has no voter tag"
             )
-            logger.debug("electorate: this node %s, because %s", "votes" if votes else "does not vote", why)
+            logger.debug("voter list: this node %s, because %s", "votes" if votes else "does not vote", why)
         self._votes = votes
         sys.setswitchinterval(_SWITCH_INTERVAL_S if votes else _DEFAULT_SWITCH_INTERVAL_S)
 

@@ -94,7 +94,7 @@ class Polity:
             raise BadInput("events need the SerfClient that streams them", hint="call Polity(serf, events)")
         if serf is not None and (rpc_addr or rpc_auth_file):
             raise BadInput(
-                "a SerfClient has its own address and token", hint="leave out rpc_addr and rpc_auth_file"
+                "a SerfClient has its own address and token", hint="omit rpc_addr and rpc_auth_file"
             )
         place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
         self._backend = type(self)._open_backend(place, serf)
@@ -226,7 +226,7 @@ class Polity:
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
         check_seats(role, max, slot)
         if service and slot:
-            raise BadInput("a service has no slots", hint="give either service or slot")
+            raise BadInput("a service has no slots", hint="pass either service or slot")
         job = Job(
             role,
             (),
@@ -464,7 +464,7 @@ class Polity:
             view = read_queue_view(session, name, deadline)
         if name not in view.queues:
             raise NoQuorum(
-                f"no voter has named the waiters of {role}",
+                f"no voter returned the queue of waiters for {role}",
                 hint="see `polity voters`; voters of earlier versions keep no queue",
             )
         return waiting(view, name)

@@ -27,7 +27,11 @@ def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: Cl
         assert ask(node, "found", "--expect", "1", "--min-votes", "1").code == OK
     left.join([right.bind_addr])
     logs = (left.voter_log, right.voter_log)
-    wait_for(lambda: all("two polities meet" in log.read_text() for log in logs), 30, "both agents to log it")
+    wait_for(
+        lambda: all("two separate polity clusters" in log.read_text() for log in logs),
+        30,
+        "both agents to log it",
+    )
 
 
 @pytest.mark.slow
@@ -83,7 +87,7 @@ def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kin
         with node.popen("agent") as agent:
             assert systemd.recv(1000) == b"READY=1\nSTATUS=serving as the non-voter n1"
             node.kill_serf()
-            assert systemd.recv(1000).startswith(b"STATUS=serf is away: ")
+            assert systemd.recv(1000).startswith(b"STATUS=the Serf agent is unreachable: ")
             node.start()
             received = b""
             while b"READY=1" not in received:

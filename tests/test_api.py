@@ -166,7 +166,7 @@ def test_a_transfer_changes_the_holder_and_the_log_has_the_reason(voters: list[P
     with pytest.raises(RoleUnfilled):
         third.run_transfer("given", "n2").result(TIMEOUT_S)
     first.run_election("given", reason="it was there").result(TIMEOUT_S)
-    with pytest.raises(BadInput, match="does not show n9 alive"):
+    with pytest.raises(BadInput, match="does not show n9 as alive"):
         third.run_transfer("given", "n9").result(TIMEOUT_S)
     with pytest.raises(GuardFailed):
         third.run_transfer("given", "n2", holder="n3").result(TIMEOUT_S)

@@ -424,7 +424,7 @@ def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
     file.mkdir()
     os.utime(file, (0, 0))
     assert ask(about_role) == 0, "it answers, and starts nothing that it could not limit"
-    assert "cannot check the electorate" in founded.log_text()
+    assert "cannot check the voter list" in founded.log_text()
 
 
 def test_a_query_does_not_read_the_configuration_file(

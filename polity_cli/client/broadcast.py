@@ -74,11 +74,11 @@ def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> 
 
     others = sorted(set(found.values()) - {mine, m.NO_POLITY})
     return TwoPolities(
-        f"{'two' if len(others) == 1 else len(others) + 1} polities meet in this cluster: "
-        f"{of(mine)}, which was asked; {'; '.join(map(of, others))}",
-        hint=f"{warning}separate the clusters again, or give one polity another namespace"
-        "; or end one of them: `polity dissolve` on each of its nodes, then `polity voters sync` on a "
-        "node of the other. After a `polity voters rescue`, keep the rescued one",
+        f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
+        f"Serf: {of(mine)}, which received this request; {'; '.join(map(of, others))}",
+        hint=f"{warning}disconnect the clusters, or give one of them a different namespace. To keep only "
+        "one, run `polity dissolve` on each node of the other, and then `polity voters sync` in the "
+        "one you keep. If you have used `polity voters rescue`, keep the rescued cluster",
     )
 
 

@@ -44,7 +44,9 @@ def check_reload(old: Settings, new: Settings, process: str, limit_s: float = SE
     for key in ("state_dir", "namespace"):
         if getattr(old, key) != getattr(new, key):
             raise BadConfiguration(
-                f"another {key} makes this node another voter", hint=f"if you want that, restart {process}"
+                f"{key} cannot be changed by a reload, because that would give this node a new voter "
+                "identity",
+                hint=f"to apply this change, restart {process}",
             )
     if destination(old) != destination(new):
         with connect_to_serf(new, limit_s) as serf:

@@ -25,7 +25,7 @@ def check_unreserved(role: str) -> str:
     if drain_marks.is_mark(role):
         raise BadInput(
             f"role names that start with {drain_marks.PREFIX} are reserved",
-            hint="choose another name; `polity drain` drains a node",
+            hint="choose another name; to drain a node, use `polity drain`",
         )
     return role
 
@@ -46,7 +46,7 @@ def seems_drained(session: Session, node: str = "") -> bool:
 
 def drained(node: str) -> Drained:
     # The hint names no node: typed as it stands, it could undrain a node that is about to reboot.
-    return Drained(f"{node} is drained", hint="`polity status` shows since when, and why")
+    return Drained(f"{node} is drained", hint="run `polity status` to see when and why it was drained")
 
 
 def check_undrained(

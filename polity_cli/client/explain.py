@@ -21,9 +21,8 @@ from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
-TRY_AGAIN = Hint(
-    "this command cannot take effect later, so it is safe to try again; see `polity voters`",
-    for_library="this call cannot take effect later, so it is safe to try again; see `polity voters`",
+TRY_AGAIN = (
+    "the request is not pending, so it is safe to try again; run `polity voters` to see which voters are down"
 )
 
 
@@ -47,7 +46,7 @@ def error_of(
             hint = f"only one node can hold a role; `polity log {shell_word(role)}` shows its history"
             if gone:
                 recall = recall_words(role, tenure)
-                hint = f"if {tenure.holder} is gone for good, `{recall}` makes the role vacant"
+                hint = f"if {tenure.holder} is permanently down, release the role with `{recall}`"
             return LostElection(
                 f"{tenure.holder} holds {role} (term {tenure.term}){gone}",
                 holder=tenure.holder,
@@ -63,18 +62,18 @@ def error_of(
             if purpose is Purpose.FORGET and tenure.is_paused:
                 return GuardFailed(
                     f"{role} is paused, so it was not forgotten",
-                    hint="stop its runs on all nodes first, and then end the pause with `polity resume`",
+                    hint="stop the job or service on all nodes first, and then run `polity resume`",
                 )
             if purpose is Purpose.FORGET:
                 return GuardFailed(
                     f"{tenure.holder} holds {role} (term {tenure.term}), so it was not forgotten",
-                    hint=f"make the role vacant first: `{recall_words(role, tenure)}`",
+                    hint=f"release the role first: `{recall_words(role, tenure)}`",
                 )
             return GuardFailed(
                 f"{role} is held by {tenure.holder} in term {tenure.term}, so nothing was "
                 + ("transferred" if purpose is Purpose.TRANSFER else "recalled"),
-                hint="the holder or term you named is out of date: check with "
-                f"`polity who {shell_word(role)}` before you try again",
+                hint="the holder or term that you specified is out of date; check `polity who "
+                f"{shell_word(role)}` before you try again",
             )
         case Verdict.VACANT:
             if tenure is not None and tenure.is_unused:
@@ -91,7 +90,7 @@ def error_of(
             doing = {Purpose.ELECT: "election", Purpose.FORGET: "removal"}.get(purpose, purpose.value)
             why = f"; no answer from {silent}" if silent else ""
             if tenure is not None:
-                why = f"; the role has gone on to term {tenure.term} since"
+                why = f"; the role has since moved on to term {tenure.term}"
             return OutcomeUnknown(
                 f"it is not known whether the {doing} for {role} took effect{why}",
                 # A query alone does not settle it, as its quorum may consist of voters that recorded nothing.
@@ -100,15 +99,18 @@ def error_of(
                     "a later command may still complete it",
                     for_library="a later operation may still complete it",
                 )
-                + f". Ask `polity who {shell_word(role)}` once {electorate.current.q} voters answer; "
-                "if that shows no change, "
-                + Hint("running the same command again settles it", for_library="the same call settles it"),
+                + f". Run `polity who {shell_word(role)}` once {electorate.current.q} voters are reachable; "
+                "if it shows no change, "
+                + Hint(
+                    "run the same command again to get a definite result",
+                    for_library="repeat the call to get a definite result",
+                ),
             )
     return None
 
 
 def paused(role: str, tenure: Tenure) -> Paused:
-    hint = "`polity status` shows since when, and why; `polity resume` ends a pause"
+    hint = "`polity status` shows when and why it was paused; to continue, run `polity resume`"
     return Paused(f"{role} is paused (term {tenure.term})", holder=PAUSED, term=tenure.term, hint=hint)
 
 
@@ -148,6 +150,6 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
     by = f", and {tenure.holder} holds it" if tenure.holder else ""
     return SlotTaken(
         f"{role} has already used the slot {tenure.slot} (term {tenure.term}{by})",
-        hint="a role uses each slot once, and no earlier slot afterwards: nothing to do, unless a clock or "
+        hint="each slot runs only once, and never after a later one; no action is needed unless a clock or "
         "the slot is wrong",
     )

@@ -39,7 +39,7 @@ def record_of_others(session: Session, deadline: Deadline) -> Electorate:
     record = session.records.find(deadline)
     if record is None:
         raise NoQuorum(
-            "a voter of a founded polity answered, but its record could not be fetched", hint="try again"
+            "the cluster is already bootstrapped, but its voter list could not be fetched", hint="try again"
         )
     return record
 
@@ -61,8 +61,9 @@ def run_founding(
         ).outcome
     except codec.Garbled as error:
         raise FoundingRefused(
-            f"the record of an earlier founding cannot be read: {error}",
-            hint="polity may be older on this node than on the node that started that founding",
+            f"cannot read the voter list from an earlier bootstrap attempt: {error}",
+            hint="compare `polity --version` with the node that started that attempt; this node may need "
+            "an upgrade",
         ) from error
     assert outcome is not None
     return outcome

@@ -97,7 +97,7 @@ def admitted(
                     own.line_up(rank_s)
                 if voters.stop.is_set() or (left_s := started_s + wait_s - monotonic()) <= 0:
                     break
-                on_wait(f"other commands on {session.node} ask the voters first")
+                on_wait(f"other polity commands on {session.node} are ahead in the queue")
                 voters.stop.wait(min(left_s, _POLL_FIRST_S if own.is_next else _POLL_S))
                 own.replace_if_stalled()
         voters.backlog = Backlog(

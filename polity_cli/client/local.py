@@ -25,11 +25,13 @@ def node_name(serf: SerfClient) -> str:
     """The name of the agent's node. Raises Unfit if no ledger can have that name."""
     name = serf.stats().get("agent", {}).get("name")
     if not name:
-        raise SerfProtocolError("the agent does not report its node's name")
+        raise SerfProtocolError("the Serf agent did not report its node name")
     try:
         return check_name(name, "node name", MAX_NODE_BYTES)
     except BadInput as error:
-        raise Unfit(str(error), hint="give the agent another name: serf agent -node=NAME") from error
+        raise Unfit(
+            str(error), hint="restart the Serf agent with another name: serf agent -node=NAME"
+        ) from error
 
 
 def find_agent(serf: SerfClient, state_dir: str, namespace: str, node: str) -> AgentAddress:
@@ -45,8 +47,8 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
     if ledger is None:
         raise Unfit(
             f"{node} has no ledger that this user can read",
-            hint="this node is no voter, or its ledger is in another directory (--state-dir, "
-            "POLITY_STATE_DIR); without --cached the voters are asked",
+            hint="this node is not a voter, or its ledger is in another directory (--state-dir, "
+            "POLITY_STATE_DIR); omit --cached to query the voters",
         )
     return ledger
 

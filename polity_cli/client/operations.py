@@ -46,7 +46,7 @@ def run_operation(
         polity=electorate.polity,
         unsent=Proposer(order, electorate, first.state.pace, alive),
         adjust=adjust,
-        advice="ask `polity who`",
+        advice="check the result with `polity who`",
     )
     assert op.outcome is not None
     if voters.on_outcome is not None:
@@ -68,4 +68,4 @@ def _decided_anyway(role: str, outcome: Outcome) -> str:
     if outcome.may_take_effect or tenure is None:
         return warning(outcome.may_take_effect)
     what = f"{role} is vacant" if tenure.holder is None else f"{tenure.holder} holds {role}"
-    return f"decided nevertheless in the polity that was asked: {what} (term {tenure.term}); "
+    return f"the request was completed in the cluster that received it: {what} (term {tenure.term}); "

@@ -58,9 +58,9 @@ def learn_electorate(
                     return record
     if unreadable:
         raise NoQuorum(
-            "no voter sent a record of the electorate that this node can read, "
-            f"not even {', '.join(sorted(unreadable))}",
-            hint="try again; if this goes on, polity here may be of an older version than theirs",
+            f"cannot read the voter list sent by {', '.join(sorted(unreadable))}",
+            hint="try again; if the error persists, upgrade polity on this node to the version that the "
+            "voters run",
         )
     if unfounded:
         return None
@@ -71,7 +71,8 @@ def learn_electorate(
             hint=f"{missing_voters_hint(members)}. If voters are running, check their POLITY_NAMESPACE",
         )
     raise NoQuorum(
-        NOBODY_ANSWERED, hint="run `polity doctor` on the voters, which checks their agent or hook"
+        NOBODY_ANSWERED,
+        hint="run `polity doctor` on each voter to check that `polity agent` or the hook is working",
     )
 
 
@@ -108,7 +109,7 @@ def list_roles(
             lambda head: m.ListRoles(*head, after),  # noqa: B023 - called at once
             m.RoleList,
             deadline,
-            "`polity roles --cached` shows what this node remembers",
+            "`polity roles --cached` shows this node's last known state",
         )
         names, cut = tally.listed(answers)
         known.update(names)
@@ -140,7 +141,7 @@ def list_holders(
                 lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
                 m.RegisterList,
                 deadline.within(_OLD_VERSION_S) if is_first_page else deadline,
-                "`polity roles --cached` shows what this node remembers",
+                "`polity roles --cached` shows this node's last known state",
             )
         except NoQuorum:
             if is_first_page and deadline.left_s():
@@ -226,7 +227,7 @@ def list_tenures(
             lambda head: m.ListTenures(*head, role, before),  # noqa: B023 - called at once
             m.TenureList,
             deadline,
-            "`polity log --cached ROLE` shows what this node remembers",
+            "`polity log --cached ROLE` shows this node's copy of the log",
         )
         if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(pages, answers, current, limit):
             answers = _with_late(voters, answers, voters.electorate, deadline, ANSWER_S)
@@ -296,7 +297,7 @@ def _leases(
 ) -> list[m.Lease]:
     voters.start()
     voters.electorate = electorate
-    return _of_quorum(voters, ask, m.Lease, deadline, "no command runs without a quorum")
+    return _of_quorum(voters, ask, m.Lease, deadline, "jobs and services need a quorum to run")
 
 
 def roll_call(

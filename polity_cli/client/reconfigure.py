@@ -72,5 +72,8 @@ def change_electorate(
 def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
     """Describe the outcome of the change, for the start of the hint of TwoPolities."""
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
-        return f"changed nevertheless in the polity that was asked: electorate {outcome.electorate.epoch}; "
+        return (
+            "the change was completed in the cluster that received it: voter list version "
+            f"{outcome.electorate.epoch}; "
+        )
     return warning(outcome.may_take_effect)

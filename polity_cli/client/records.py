@@ -77,20 +77,22 @@ class ElectorateRecords:
         silent = sorted(tagged - self._unfounded)
         if silent:
             return (NoQuorum if len(silent) >= len(answered) else NotFounded)(
-                f"no polity is known to {', '.join(answered)}, and {', '.join(silent)} did not answer",
-                hint="try again when they answer (`polity doctor` there). A node that has lost its ledger "
-                "learns the polity from them; `polity found` is only for a new cluster",
+                f"no cluster state was found on {', '.join(answered)}, and {', '.join(silent)} did not "
+                "answer",
+                hint="run `polity doctor` on the nodes that did not answer, and try again. A node that has "
+                "lost its ledger gets the voter list from them; use `polity found` only for a new "
+                "cluster",
             )
         if any(node.expects for node in members):
-            return NotFounded("the polity is not founded yet", hint=JOIN_HINT)
+            return NotFounded("the cluster is not bootstrapped yet", hint=JOIN_HINT)
         if len(answered) == 1:
             return NotFounded(
-                f"no polity is known to {answered[0]}, and Serf shows no other voter",
+                f"no cluster state was found on {answered[0]}, and Serf shows no other voter",
                 hint=missing_voters_hint(members),
             )
         return NotFounded(
-            "nobody has founded a polity here",
-            hint="the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
+            "no polity cluster has been bootstrapped on these nodes",
+            hint="run `polity found`, or let the first `polity elect ROLE` bootstrap the cluster",
         )
 
     def reread(self, known: Electorate) -> Electorate:

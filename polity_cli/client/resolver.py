@@ -56,7 +56,7 @@ class Resolver:
         if len(alike) > 1:
             raise BadInput(
                 f"{len(alike)} roles look like {role}: {' and '.join(map(shell_word, alike))}",
-                hint="their names have invisible characters: copy the one you mean from here",
+                hint="their names contain invisible characters; copy the one you mean from this message",
             )
         return alike[0] if alike else None
 

@@ -138,14 +138,15 @@ class RoleNames:
         if is_quoted(role):
             raise BadInput(
                 f"the name of this new role is in quotes: {role}",
-                hint="leave them out. Shells remove only straight quotes, and files of variables often none",
+                hint="remove the quotes. Shells strip only straight quotes, and environment files often "
+                "strip none",
             )
         other = self._look_alike(role, deadline)
         if other is not None:
             raise BadInput(
                 f"no node has held {role} yet, but a role in use looks the same: {shell_word(other)}",
-                hint="its name has an invisible character: copy it from here. To use the plain name from now "
-                f"on, empty that role first, and run `polity forget {shell_word(other)}`",
+                hint="its name contains an invisible character, so copy it from this message. To switch to "
+                f"the plain name, release that role and run `polity forget {shell_word(other)}`",
             )
 
     def note_on_case(self, role: str, won: Tenure) -> str:
@@ -159,7 +160,9 @@ class RoleNames:
         with suppress(LedgerError):  # the role is won all the same
             for other in map(composed, self._ledger.roles(limit=-1)):
                 if other != name and other.lower() == name.lower():
-                    return f"{role} is a new role beside {other}, because case matters in names"
+                    return (
+                        f"{role} is a new role, separate from {other}, because role names are case-sensitive"
+                    )
         return ""
 
 

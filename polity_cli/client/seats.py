@@ -47,8 +47,8 @@ class Seating(NamedTuple):
             return ""
         seat = self.above[-1]
         return (
-            f"{seat.tenure.holder} holds {seat.role}, so somebody allows more than {len(self.seats)} holders "
-            f"of {self.role}; the highest number counts"
+            f"{seat.tenure.holder} holds {seat.role}, so another process allows more than {len(self.seats)} "
+            f"holders of {self.role}; the highest limit applies"
         )
 
 
@@ -57,17 +57,17 @@ def check_seats(role: str, seats: int, slot: str = "") -> None:
     check_role(role)
     if type(seats) is not int or not 1 <= seats <= MAX_SEATS:
         raise BadInput(
-            f"a role cannot have {seats!r} holders at once", hint=f"give a whole number from 1 to {MAX_SEATS}"
+            f"a role cannot have {seats!r} holders at once", hint=f"use a whole number from 1 to {MAX_SEATS}"
         )
     if seats > 1 and slot:
         raise BadInput(
             "a slot is used once, so it cannot have several holders",
-            hint=Hint("give either a slot or --max", for_library="give either slot or max"),
+            hint=Hint("use either a slot or --max", for_library="pass either slot or max"),
         )
     if (excess := len(seat_name(role, seats).encode()) - MAX_ROLE_BYTES) > 0:
         unit = "byte" if excess == 1 else "bytes"
         raise BadInput(
-            f"the role name leaves no room for the suffix #{seats} of its last seat",
+            f"the role name is too long to add the seat number #{seats}",
             hint=f"shorten the name by {excess} {unit}",
         )
 
@@ -141,8 +141,8 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
         return Busy(
             f"{text} by runs on {session.node}",
             hint=Hint(
-                "with --wait, a run waits for its turn",
-                for_library="with wait=True, a block waits for its turn",
+                "use --wait to wait for a free seat",
+                for_library="pass wait=True to wait for a free seat",
             ),
         )
     members = session.last_members or session.members()
@@ -153,7 +153,7 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
     stuck = [seat for seat in gone if not (takes_over and seat.tenure.is_leased)]
     _, name, tenure = (stuck or others)[0]
     assert tenure.holder is not None
-    hint = f"if {tenure.holder} does not come back: `{recall_words(name, tenure)}`" if stuck else ""
+    hint = f"if {tenure.holder} is permanently down, run `{recall_words(name, tenure)}`" if stuck else ""
     return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
 
 
@@ -163,6 +163,6 @@ def note_on_quorum(session: Session, role: str, seats: int) -> str:
     if seats <= roll.n - roll.q:
         return ""
     return (
-        f"{seats} nodes may hold {role} at once, and {roll.n - roll.q} of {roll.n} voters may fail: "
-        "if the holders reboot, the quorum may be lost until they are back"
+        f"{seats} nodes may hold {role} at once, but only {roll.n - roll.q} of {roll.n} voters may fail: if "
+        "all holders reboot together, the cluster may lose its quorum until they are back"
     )

@@ -328,7 +328,7 @@ class Session:
         alive = sorted(node.name for node in self.members() if node.status == MemberStatus.ALIVE)
         if to not in alive and not anew:
             raise BadInput(
-                f"Serf does not show {to} alive, so {role} is not transferred to it",
+                f"cannot transfer {role} to {to}: Serf does not show {to} as alive",
                 hint=f"these nodes are alive: {', '.join(alive)}",
             )
         order = Order(
@@ -582,8 +582,8 @@ class Session:
             if at_least > population:
                 raise BadInput(
                     f"the quorum function asks for {at_least} of {population} votes",
-                    hint="it may ask for more votes than the electorate's rule, but not for more than "
-                    "there are",
+                    hint="it may require more votes than the cluster's quorum rule, but no more than the "
+                    "number of voters",
                 )
             return run_operation(
                 self.voters,

@@ -29,7 +29,9 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
         return
     with suppress(SerfError):
         if session.node in session.agent_nodes():
-            advice = "the polity agent is not running here: start its service, or `polity agent --vote`"
+            advice = (
+                "`polity agent` is not running on this node: start its service, or run `polity agent --vote`"
+            )
             error.hint = f"{advice}. Also, {error.hint}"
 
 

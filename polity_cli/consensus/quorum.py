@@ -54,13 +54,13 @@ def classic_quorum(population: int, rule: QuorumRule) -> int:
     majority = population // 2 + 1
     if needed < majority:
         raise BadInput(
-            f"a quorum of {needed} of {population} voters is unsafe: two such quorums might share no voter "
-            "and elect two nodes",
+            f"a quorum of {needed} of {population} voters is unsafe: two groups of voters could each elect "
+            "a node (split brain)",
             hint=f"ask for at least {majority} of {population}: a share of 0.5 (50 percent) or more",
         )
     if needed > population:
         raise BadInput(
-            f"{population} voters can never give the {needed} votes this rule wants ({rule})",
+            f"the quorum rule ({rule}) requires {needed} votes, but there are only {population} voters",
             hint=f"add voters until there are {needed}, or lower the rule's minimum: see "
             "`polity voters rule --help`, or `polity found --help` for a new cluster",
         )

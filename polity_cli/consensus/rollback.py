@@ -127,12 +127,11 @@ class RollbackDetector:
 def rollback_advice(nodes: Iterable[str]) -> str:
     """The message that the ledgers of these nodes were rolled back, and what to do."""
     names = sorted(nodes)
-    what = "its ledger was rolled back to an older state: its vote is refused"
+    what = "its ledger was rolled back to an older state, so its vote does not count"
     if len(names) > 1:
-        what = "their ledgers were rolled back to older states: their votes are refused"
+        what = "their ledgers were rolled back to an older state, so their votes do not count"
     return (
-        f"{', '.join(names)}: {what}. Stop the voter there, move its ledger away and start it again: it "
-        f"comes back as another voter, which `polity voters add {shell_word(*names)}` enrols; "
-        "agents do so by "
-        "themselves"
+        f"{', '.join(names)}: {what}. Stop `polity agent` or the hook there, move the ledger away, and "
+        f"start it again. Then run `polity voters add {shell_word(*names)}`, unless `polity agent` has "
+        "already added the new voter"
     )

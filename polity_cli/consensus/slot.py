@@ -31,13 +31,13 @@ def check_slot(slot: str) -> str:
         # Some dashes, digits and blanks look like their ASCII counterparts.
         wrong = next((described(c) for c in slot if not c.isascii()), "")
         raise BadInput(
-            f"not a slot: {slot[:40]!r}" + (f" has {wrong}" if wrong else ""),
-            hint=f"1 to {MAX_SLOT_BYTES} letters, digits and characters of -._:+/@,= such as 2026-11-24; "
-            "each slot must come after the one before, where digits count as numbers",
+            f"invalid slot ID: {slot[:40]!r}" + (f" has {wrong}" if wrong else ""),
+            hint=f"use 1 to {MAX_SLOT_BYTES} letters, digits or the characters -._:+/@,= (for example "
+            "2026-11-24); each ID must sort after the previous one, with digits compared as numbers",
         )
     if _has_year_last(slot):
         raise BadInput(
-            f"the slot {slot} has its year at the end, so the next month would come before it",
+            f"the slot {slot} has its year at the end, so later dates would not sort after it",
             hint="write dates as 2026-11-30: `date +%F`",
         )
     return slot

@@ -176,24 +176,22 @@ def check_name(name: str, what: str, max_bytes: int) -> str:
             hint="use a UTF-8 locale, or plain ASCII letters",
         ) from None
     if not size:
-        raise BadInput(
-            f"the {what} is empty", hint=f"give a name of 1 to {max_bytes} bytes, such as 'backup'"
-        )
+        raise BadInput(f"the {what} is empty", hint=f"use a name of 1 to {max_bytes} bytes, such as 'backup'")
     if size > max_bytes:
         raise BadInput(
-            f"the {what} is {size} bytes long, {max_bytes} at most: {name[:40]!r}...",
-            hint="choose a shorter name; keep the details in your own records",
+            f"the {what} is {size} bytes long, but the maximum is {max_bytes}: {name[:40]!r}...",
+            hint="choose a shorter name",
         )
     if any(c < " " or "\x7f" <= c <= "\x9f" for c in name):
         raise BadInput(
             f"the {what} contains a control character: {name!r}",
-            hint="letters, digits, punctuation and inner blanks are fine; new lines and tabs are not",
+            hint="a name may contain letters, digits, punctuation and spaces, but no newlines or tabs",
         )
     if name != name.strip():
         which = invisible_in(name[0]) or invisible_in(name[-1])
         raise BadInput(
-            f"the {what} begins or ends with a blank{f', {which}' if which else ''}: {name!r}",
-            hint="blanks are allowed inside a name only",
+            f"the {what} begins or ends with whitespace{f', {which}' if which else ''}: {name!r}",
+            hint="remove the leading or trailing whitespace",
         )
     return name
 

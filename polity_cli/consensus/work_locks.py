@@ -12,8 +12,8 @@ from polity_cli.errors import BadInput
 
 PREFIX = "polity:work:"
 LOST_LOCKS = (
-    "A new polity may not know where the work of `polity service add` still is. If nodes share a disk, "
-    "switch off each node on which you cannot see that the disk is unmounted."
+    "The new cluster may not know where managed services are still running. If nodes share a disk, power "
+    "off every node on which you cannot confirm that the disk is unmounted."
 )
 
 

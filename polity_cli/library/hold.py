@@ -232,11 +232,13 @@ class Hold:
     def _check_new(self, task: "asyncio.Task[object] | None") -> None:
         """Raises BadInput for a used hold, and Busy if the caller would wait for itself."""
         if self._thread is not None:
-            raise BadInput(f"this hold of {self.role} was used already", hint="call `hold` for each block")
+            raise BadInput(
+                f"this hold of {self.role} has already been used", hint="call `hold` for each block"
+            )
         own = [hold for hold in list(_open_holds) if hold._key == self._key and hold._is_around(task)]
         if len(own) >= self._job.seats:
             raise Busy(
-                f"this {'thread' if task is None else 'task'} holds {self.role} already",
+                f"this {'thread' if task is None else 'task'} already holds {self.role}",
                 hint="a hold is not re-entrant: leave the outer block first",
             )
         outer = [
@@ -363,8 +365,9 @@ class Hold:
         while held.new_holder().step(boottime_s()) is not HolderOrder.GO_ON:
             took_s = boottime_s() - held.confirmed_s
             late = NoQuorum(
-                f"the voters took {took_s:.1f} s to confirm {self.role}, and the grace is {grace_s:g} s",
-                hint="if this repeats, give a longer lease_s",
+                f"the voters took {took_s:.1f} s to confirm {self.role}, but the grace period is only "
+                f"{grace_s:g} s",
+                hint="if this happens repeatedly, increase lease_s",
             )
             if boottime_s() >= limit_s:
                 raise late
@@ -469,8 +472,8 @@ def _kill_timer() -> KillTimer:
         return KillTimer()
     except OSError as error:
         raise BadConfiguration(
-            f"kill=True needs a timer of the kernel, which is refused: {error.strerror}",
-            hint="allow timer_create(2) and raise `ulimit -i`, or leave out kill=True",
+            f"cannot create the kernel timer that kill=True requires: {error.strerror}",
+            hint="allow timer_create(2) and raise `ulimit -i`, or omit kill=True",
         ) from error
 
 

@@ -178,7 +178,7 @@ class Standby:
             futures.wait([self._ended], seconds)
         elif not self._ended.done() and seconds != 0:
             raise BadInput(
-                f"waiting here would block the standby for {self.role} for good",
+                f"waiting here would block the standby for {self.role} forever",
                 hint="in its event loop, use `await standby`; after a fork, make a new standby",
             )
         if not self._ended.done():
@@ -358,8 +358,9 @@ class Standby:
     def _note_return(self, held: Held) -> None:
         if held.valid:
             raise PolityError(
-                "it has returned, although it still had the role",
-                hint="loop `while held.wait(1)`; for work in the background, give start and stop",
+                "the function returned while it still held the role",
+                hint="keep it running with `while held.wait(1)`; for background work, pass start and stop "
+                "instead",
             )
 
     def _pause_after(self, failure: BaseException | None) -> float:
@@ -395,8 +396,8 @@ class Standby:
         if isinstance(error, _NotStopped):
             error = error.__cause__
             self._log().critical(
-                "`stop` has failed, so the work for %s may still run. This process does not give the role "
-                "back, and stands by no more: restart it",
+                "`stop` failed, so the work for %s may still be running. This process will not release the "
+                "role, and is no longer a standby; restart it",
                 self.role,
                 exc_info=error,
             )
@@ -465,7 +466,8 @@ def _check_functions(work: object, start: object, stop: object) -> None:
     if (work is None) == (start is None) or (start is None) != (stop is None):
         raise BadInput(
             "a standby needs either work, or both start and stop",
-            hint="work runs until it must stop; start returns at once, and stop ends what start has begun",
+            hint="pass a work function that blocks until told to stop, or a start function that returns "
+            "immediately and a stop function that undoes it",
         )
     for name, function, counts, hint in (
         ("work", work, [1], "work takes one argument, `held`, which tells it when to stop"),
@@ -507,7 +509,7 @@ def _running_loop() -> asyncio.AbstractEventLoop:
     except RuntimeError:
         raise BadInput(
             "a standby for a coroutine needs a running event loop",
-            hint="make it inside a coroutine, for example in the lifespan of the application",
+            hint="create it inside a coroutine, for example in the application's lifespan handler",
         ) from None
 
 
@@ -516,7 +518,7 @@ def _call_plain(function: Callable[..., object], *args: object) -> None:
         result.close()
         raise _NotAwaited(
             f"{function!r} has returned a coroutine, which nothing awaits",
-            hint="give the `async def` function itself, or a functools.partial of it",
+            hint="pass the `async def` function itself, or a functools.partial of it",
         )
 
 

@@ -154,8 +154,8 @@ class Validity:
 
 def _report_overrun(log: logging.Logger, held: HeldRole) -> None:
     log.critical(
-        "the block that has lost %s (term %d) is still running, and its successor may now start beside it. "
-        "Call `wait` or `check` more often, or hold the role with kill=True",
+        "the block that lost %s (term %d) is still running, and may now overlap with the next holder. Call "
+        "`wait` or `check` more often, or hold the role with kill=True",
         held.job.role,
         held.tenure.term,
     )

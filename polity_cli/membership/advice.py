@@ -43,31 +43,39 @@ def advice_on_voters(voter_list: VoterList) -> str:
     ]
     parts = []
     if voter_list.electorate.is_joint:
-        parts.append("The electorate is changing: `polity voters sync` on any node completes the change.")
+        parts.append(
+            "A change to the voter list is in progress. Run `polity voters sync` on any node to complete it."
+        )
     if rolled_back:
         parts.append(f"{rollback_advice(rolled_back)}.")
     parts += [
-        f"{node} cannot write, so its vote does not count: {fault}. Free space on that disk or repair "
-        "it, and keep the ledger."
+        f"{node} cannot write to its disk, so its vote does not count: {fault}. Free some space or repair "
+        "the disk. Do not delete the ledger."
         for node, fault in voter_list.disk_faults.items()
     ]
     if copies:
         parts.append(
-            f"{', '.join(copies)}: the ledger is a copy of another node's. Stop the voter there and move the "
-            "ledger away; the node then comes back as a voter of its own."
+            f"{', '.join(copies)}: the ledger is a copy of another node's. Stop `polity agent` or the hook "
+            "there, move the ledger away, and start it again; the node then becomes a new voter."
         )
     if replaced:
-        remedy = "`polity voters sync` enrols the node again"
+        remedy = "run `polity voters sync` to add the node again"
         if spare < 0:
-            remedy = "and so many are lost that there is no quorum, see `polity voters rescue --help`"
+            remedy = "and too few voters remain for a quorum, see `polity voters rescue --help`"
         parts.append(
-            f"{', '.join(replaced)}: this is not the ledger that is enrolled. If the other one was moved, "
-            f"move it back; if it is lost, {remedy}. Never restore an old copy."
+            f"{', '.join(replaced)}: the ledger has been replaced, so its vote does not count. If the "
+            f"original was moved, move it back; if it is lost, {remedy}. Never restore a ledger from a "
+            "backup."
         )
     if new and spare >= 0:
-        parts.append(f"{', '.join(new)}: not enrolled. `polity voters sync` enrols all nodes that answer.")
+        parts.append(
+            f"{', '.join(new)}: not on the voter list. Run `polity voters sync` to add all reachable "
+            "nodes that are set up as voters."
+        )
     if silent:
-        parts.append(f"{', '.join(silent)}: alive, but the voter does not answer. Run `polity doctor` there.")
+        parts.append(
+            f"{', '.join(silent)}: alive in Serf, but polity does not answer. Run `polity doctor` there."
+        )
     if gone and spare <= 0:
         parts.append(_advice_on_gone(gone, has_quorum=spare == 0))
     return " ".join(parts) or advice(voter_list.electorate)
@@ -75,9 +83,9 @@ def advice_on_voters(voter_list: VoterList) -> str:
 
 def _advice_on_gone(nodes: list[str], *, has_quorum: bool) -> str:
     if len(nodes) == 1:
-        start = f"{nodes[0]} does not answer. Start it again, or if it is gone for good,"
+        start = f"{nodes[0]} does not answer. Start it again, or if it is permanently down,"
     else:
-        start = f"{', '.join(nodes)} do not answer. Start them again, or if they are gone for good,"
+        start = f"{', '.join(nodes)} do not answer. Start them again, or if they are permanently down,"
     if has_quorum:
         return f"{start} use `polity voters remove`."
     return f"{start} see `polity voters rescue --help`."

@@ -25,24 +25,24 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
     match outcome.verdict:
         case ReconfigurationVerdict.NO_QUORUM if prepared and not in_doubt:
             return NoQuorum(
-                f"the time was too short for the change of the electorate; {prepared} roles are "
-                f"prepared for it{silent}",
+                f"timed out while changing the voter list; {prepared} roles have been prepared so "
+                f"far{silent}",
                 hint=Hint(
-                    "run the same command again: it continues from there",
-                    for_library="try again: it continues from there",
+                    "run the same command again to continue",
+                    for_library="try again to continue",
                 ),
             )
         case ReconfigurationVerdict.NO_QUORUM if not in_doubt:
             return NoQuorum(
-                f"no quorum for a change of the electorate: {roll.q} of {roll.n} voters are needed{silent}",
+                f"no quorum to change the voter list: {roll.q} of {roll.n} voters are needed{silent}",
                 hint=TRY_AGAIN,
             )
         case ReconfigurationVerdict.UNFINISHED:
             return OutcomeUnknown(
-                f"the change of the electorate is not complete{silent}",
-                hint="until it is, each decision needs a quorum of the old and one of the new voters. Run "
-                "`polity voters sync` on any node to complete it. If that fails although the voters answer, "
-                "upgrade polity on all nodes",
+                f"the change to the voter list is not complete{silent}",
+                hint="run `polity voters sync` on any node to complete it. Until then, every election "
+                "needs a quorum of both the old and the new voters. If it fails although the voters "
+                "are reachable, upgrade polity on all nodes",
             )
     return change_in_doubt(silent)
 
@@ -50,10 +50,10 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
 def change_in_doubt(silent: str = "") -> OutcomeUnknown:
     """The error for a change of the electorate that may still take effect."""
     return OutcomeUnknown(
-        f"it is not known whether the change was decided{silent}",
+        f"it is not known whether the voter list was changed{silent}",
         hint=Hint(
-            "run the same command again: it completes the interrupted change, then does the rest",
-            for_library="try again: it completes the interrupted change, then does the rest",
+            "run the same command again; it completes any interrupted change first",
+            for_library="try again; any interrupted change is completed first",
         ),
     )
 
@@ -61,7 +61,8 @@ def change_in_doubt(silent: str = "") -> OutcomeUnknown:
 def blocked(answer: int, population: int, needed: int) -> Unfit:
     """The error for a change after which too few voters would answer."""
     return Unfit(
-        f"not done: this would leave {population} voters, of which {answer} answer and {needed} are needed; "
-        f"nothing could be decided until {needed - answer} more do",
-        hint="start their voters first: `polity voters` shows who is silent",
+        f"refusing a change that would lose the quorum: it would leave {population} voters, of which "
+        f"{answer} are reachable and {needed} are needed",
+        hint=f"bring at least {needed - answer} more online first; `polity voters` shows which are "
+        "unreachable",
     )

@@ -66,8 +66,8 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     if me is None:
         raise Unfit(
             f"{session.node} has no ledger that this user can write",
-            hint="run this as the user of the voter, with the same --state-dir (POLITY_STATE_DIR), and with "
-            "room on the disk",
+            hint="run this command as the user that runs `polity agent` or the hook, with the same "
+            "--state-dir (POLITY_STATE_DIR), and check that the disk is not full",
         )
     if me.polity == NO_POLITY:
         return None
@@ -86,17 +86,17 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
     path = ledger.path
     if reports_on(path, inventory.polity):
         raise Unfit(
-            f"{node} was rescued into this polity, so this is the polity to keep",
-            hint=f"dissolve the other polity, on its nodes; see {manual_page('operations/nodes.md')}. To "
-            "dissolve this "
-            "one nevertheless, first move the record of the rescue away",
+            f"{node} belongs to a cluster created by `polity voters rescue`, which is the cluster to keep",
+            hint="run `polity dissolve` on the nodes of the other cluster instead; see "
+            f"{manual_page('operations/nodes.md')}. To dissolve this one anyway, first move the rescue "
+            "report (a JSON file next to the ledger) away",
         )
     leased_s = ledger.leased_s()
     if leased_s:
         raise Unfit(
-            f"a command of `polity run` may still be running on some node, for {leased_s} s at most",
-            hint="the other polity would not know of that command. Stop it if it runs, and try again in "
-            f"{leased_s} s. A pinned service counts too: see the rescue's steps in "
+            f"a job or service may still be running on some node; its lease expires in {leased_s} s at most",
+            hint="the other cluster could start a second copy. Stop all jobs and services of this cluster, "
+            f"and try again in {leased_s} s. For a pinned service, see the rescue procedure in "
             + manual_page("operations/nodes.md"),
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"

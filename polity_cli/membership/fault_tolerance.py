@@ -9,7 +9,8 @@ def advice(electorate: Electorate) -> str:
     if roll.may_fail:
         return ""
     return (
-        f"No voter may fail: while one is down, nothing can be decided. To change that, {way_to_spare(roll)}."
+        "No voter may fail: while any one is down, the cluster has no quorum. To tolerate a failure, "
+        f"{way_to_spare(roll)}."
     )
 
 

@@ -50,7 +50,7 @@ def found(
     rule = rule or default_rule or rule_for(len(candidates))
     if len(candidates) > electorate_codec.MAX_VOTERS:
         raise BadInput(
-            f"{len(candidates)} nodes have the voters' tag, {electorate_codec.MAX_VOTERS} can vote",
+            f"{len(candidates)} nodes have the voter tag, but the maximum is {electorate_codec.MAX_VOTERS}",
             hint="remove the tag from some nodes; they can still hold roles",
         )
     outcome = found_with(session, [node.name for node in candidates], rule, deadline=deadline)
@@ -126,37 +126,39 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
     match outcome.verdict:
         case BootstrapVerdict.UNKNOWN:
             return OutcomeUnknown(
-                "it is not known whether the polity was founded: no acceptance seen from "
+                "it is not known whether the cluster was bootstrapped: no confirmation from "
                 f"{with_status(outcome.missing)}",
-                hint="run `polity found` again: it completes this founding or finds it completed",
+                hint="run `polity found` again; it is safe to repeat",
             )
         case BootstrapVerdict.CLONED if len(outcome.missing) == 1:
             return FoundingRefused(
                 f"{outcome.missing[0]} answers with two voter ids",
-                hint="two ledgers are in use there: hook and agent must have the same POLITY_STATE_DIR",
+                hint="that node uses two ledgers; set the same POLITY_STATE_DIR for the hook and `polity "
+                "agent`",
             )
         case BootstrapVerdict.CLONED:
             return FoundingRefused(
-                f"these nodes have one and the same voter id: {', '.join(outcome.missing)}",
-                hint="one ledger was copied; move the copy's ledger away, then found again",
+                f"these nodes have the same voter id: {', '.join(outcome.missing)}",
+                hint="a ledger was copied from one node to another; move the copy away, and run `polity "
+                "found` again",
             )
         case BootstrapVerdict.CLASH if outcome.other is None:
             return FoundingRefused(
-                "another founding is under way and did not finish in time",
+                "another bootstrap attempt is in progress and did not finish in time",
                 hint="wait for it, or run `polity found` again",
             )
         case BootstrapVerdict.CLASH:
             theirs = ", ".join(e.node for e in outcome.other.voters) if outcome.other else ""
             return FoundingRefused(
-                f"a founding with other voters may have been completed: {theirs}; "
-                f"this one wants {', '.join(outcome.mine)}",
-                hint="bring all of them into this cluster and found again, or move the ledgers of the nodes "
-                "in the way to another place",
+                f"the cluster may already have been bootstrapped with different voters: {theirs}; this "
+                f"attempt uses {', '.join(outcome.mine)}",
+                hint="join all of those nodes to this Serf cluster and run `polity found` again, or move "
+                "away the ledgers of the nodes that took part in the earlier attempt",
             )
     return FoundingRefused(
-        f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voters' "
-        "tag must answer a founding",
+        f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voter tag "
+        "must be reachable to bootstrap the cluster",
         hint="start `polity agent --vote` there, or run `polity doctor` there to see what is missing. If a "
-        f"node should not vote, remove its tag {namespace}=voter. If it is gone for good, remove it from "
-        "Serf with `serf force-leave -prune NODE`",
+        f"node should not vote, remove its tag {namespace}=voter. If it is permanently down, remove it "
+        "from Serf with `serf force-leave -prune NODE`",
     )

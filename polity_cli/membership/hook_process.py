@@ -24,7 +24,7 @@ def main(state_dir: str, namespace: str) -> None:
         with suppress(SerfUnreachable):  # a Serf that starts again starts the hook too
             rejoin_until_quorum(_settings(state_dir, namespace), StopSignal().wait)
     except (PolityError, OSError) as error:
-        logger.error("cannot call the absent voters: %s", error)
+        logger.error("cannot reconnect to missing voters: %s", error)
         sys.exit(1)
 
 
@@ -56,7 +56,7 @@ def _settings(state_dir: str, namespace: str) -> Settings:
     try:
         return load(state_dir=state_dir, namespace=namespace)
     except BadConfiguration as error:
-        logger.warning("calling absent voters with the default settings: %s", error)
+        logger.warning("using the default settings to reconnect to missing voters: %s", error)
         return load(state_dir=state_dir, namespace=namespace, config=os.devnull)
 
 

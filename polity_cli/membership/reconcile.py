@@ -144,7 +144,7 @@ def reconcile(
         if node in enrolled:
             verdict = "may be removed" if node in gone else "stays a voter"
             logger.debug(
-                "electorate: %s %s; Serf shows it %s for %.0f s", node, verdict, status, time() - since
+                "voter list: %s %s; Serf has shown it as %s for %.0f s", node, verdict, status, time() - since
             )
     found = _wait_for_turn(session, electorate, gone, wait)
     if found is None:
@@ -185,10 +185,10 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
         try:
             plan = voters.plan(wish, found)
         except BadInput as error:
-            logger.warning("the electorate is not changed: %s", error)
+            logger.warning("not changing the voter list: %s", error)
             continue
         logger.debug(
-            "electorate: plans to enrol %s and to remove %s; %d voters answer now, and %d afterwards",
+            "voter list: planning to add %s and remove %s; %d voters are reachable now, and %d afterwards",
             ", ".join(plan.enrols) or "no node",
             ", ".join(plan.strikes) or "no node",
             plan.answer_before,
@@ -197,12 +197,17 @@ def _match(session: Session, found: VoterList, gone: frozenset[str]) -> bool:
         if plan.is_empty:
             return False
         if plan.lacks and not found.electorate.is_joint:
-            logger.warning("the electorate is not changed until %d more of the new voters answer", plan.lacks)
+            logger.warning(
+                "not changing the voter list until %d more of the new voters are reachable", plan.lacks
+            )
             continue
         changed = voters.carry_out(session, wish, found, deadline=Deadline(_TIMEOUT_S))
         names = ", ".join(e.node for e in changed.electorate.voters)
         logger.info(
-            "electorate %d: %s; %d roles carried over", changed.electorate.epoch, names, len(changed.carried)
+            "voter list version %d: %s; %d roles carried over",
+            changed.electorate.epoch,
+            names,
+            len(changed.carried),
         )
         return changed.electorate != found.electorate
     return False

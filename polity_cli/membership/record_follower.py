@@ -49,7 +49,7 @@ class RecordFollower:
                 failures += 1
                 self._is_due.clear()
                 if isinstance(error, TwoPolities):
-                    logger.warning("cannot learn who votes: %s", error, extra=occurrence(failures))
+                    logger.warning("cannot fetch the voter list: %s", error, extra=occurrence(failures))
 
     def _fetch(self, *, may_query: bool) -> None:
         """Only hooks and closed ports need queries, which would overload Serf while many nodes start."""

@@ -152,7 +152,9 @@ class Rejoiner:
                 self._file.write(self._book)
         absent = self._absent(view)
         if absent:
-            logger.debug("electorate: calls %s, because Serf shows only %s alive", absent, sorted(view.alive))
+            logger.debug(
+                "voter list: reconnecting to %s, because Serf shows only %s alive", absent, sorted(view.alive)
+            )
         self._join_any(absent, view.alive.values())
         return bool(absent)
 

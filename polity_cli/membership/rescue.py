@@ -127,12 +127,13 @@ def carry_out(
         if before.electorate.node_of(before.me.voter) != node:
             voters = ", ".join(e.node for e in before.electorate.voters)
             raise Unfit(
-                f"{node} is not one of the voters ({voters}), so its ledger may lack many decisions",
-                hint="rescue on one of the voters; `polity voters rescue --show` shows what each one knows",
+                f"{node} is not one of the voters ({voters}), so its ledger may be far out of date",
+                hint="run the rescue on a voter; use `polity voters rescue --show` on each to compare "
+                "their ledgers",
             )
         if [e.voter for e in before.electorate.voters] == [before.me.voter]:
             raise Unfit(
-                f"{node} is the only voter already, so it is a quorum",
+                f"{node} is already the only voter, so no rescue is needed",
                 hint="to add voters, use `polity voters add`",
             )
         now = gmtime()
@@ -183,8 +184,9 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
 
 def _missing(state_dir: str, namespace: str) -> Unfit:
     return Unfit(
-        f"there is no ledger of the namespace {namespace} in {state_dir}",
-        hint="set the directory with --state-dir or POLITY_STATE_DIR, and run this as the user of the voter",
+        f"there is no ledger for the namespace {namespace} in {state_dir}",
+        hint="set the directory with --state-dir or POLITY_STATE_DIR, and run this command as the user "
+        "that runs `polity agent` or the hook",
     )
 
 
@@ -208,15 +210,15 @@ def _read_memory(ledger: Ledger, node: str) -> LedgerContent:
     me = ledger.me()
     if me.polity == NO_POLITY:
         raise Unfit(
-            f"the ledger of {node} belongs to no polity, so there is nothing to rescue",
-            hint="try another node; if no ledger is left, found a new polity with `polity found`, whose "
-            "terms start at 0",
+            f"the ledger of {node} does not belong to a cluster, so there is nothing to rescue",
+            hint="try another node. If no ledger is left, bootstrap a new cluster with `polity found`; "
+            "terms then restart at 0",
         )
     data = ledger.record(me.digest)
     if data is None:
         raise LedgerError(
-            f"the ledger {ledger.path} is damaged: the record of its electorate is missing",
-            hint="rescue on another node",
+            f"the ledger {ledger.path} is damaged: its voter list is missing",
+            hint="run the rescue on another voter",
         )
     roles = []
     # A drain or a work lock outlasts a rescue, and would keep a lone survivor idle without a word.
@@ -271,6 +273,6 @@ def _write(path: str, report: dict[str, object]) -> None:
         files.create(path, f"{json.dumps(report, indent=2)}\n".encode())
     except OSError as error:
         raise Unfit(
-            f"cannot write the record of the rescue: {error}",
+            f"cannot write the rescue report: {error}",
             hint="nothing was changed; free some space",
         ) from error

@@ -75,7 +75,9 @@ class MembershipMaintainer:
             except (PolityError, OSError) as error:
                 if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is away
                     failures += 1
-                    logger.warning("cannot call the absent voters: %s", error, extra=occurrence(failures))
+                    logger.warning(
+                        "cannot reconnect to missing voters: %s", error, extra=occurrence(failures)
+                    )
                 self._stopping.wait(RETRY_S)
 
     def reconcile_electorate(self) -> None:
@@ -105,7 +107,7 @@ class MembershipMaintainer:
                 times = "" if failures == 1 else f" ({failures} failures in a row)"
                 hint = f". {error.hint}" if error.hint else ""
                 logger.warning(
-                    "cannot reconcile the electorate%s: %s%s", times, error, hint, extra=occurrence(failures)
+                    "cannot update the voter list%s: %s%s", times, error, hint, extra=occurrence(failures)
                 )
 
     def _reconcile_or_found(self, session: Session) -> None:
@@ -116,4 +118,4 @@ class MembershipMaintainer:
         except NotFounded:
             electorate = found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S))
             if electorate:
-                logger.info("founded the polity with %d voters", len(electorate.voters))
+                logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))

@@ -182,18 +182,21 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Vot
     enrol = []
     for name in (known_as(node, members) for node in nodes):
         if name not in members:
-            raise BadInput(f"Serf knows no node called {name}", hint=f"it knows {', '.join(sorted(members))}")
+            raise BadInput(
+                f"{name} is not a member of the Serf cluster",
+                hint=f"the members are {', '.join(sorted(members))}",
+            )
         if name not in present and any(row.set_back and row.node == name for row in found.voters):
             raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:
             raise Unfit(
                 f"{name} ({members[name].status}) does not answer as a voter",
-                hint="start its voter, which is the hook in Serf's configuration or `polity agent`, and set "
-                f"the tag {session.namespace}=voter; `polity doctor` on that node shows what is missing",
+                hint="start `polity agent --vote` there, or configure the hook in Serf with the tag "
+                f"{session.namespace}=voter; `polity doctor` on that node shows what is missing",
             )
         if fault := found.disk_faults.get(name):
             raise Unfit(
-                f"{name} cannot write, so it cannot vote: {fault}",
+                f"{name} cannot write to its disk, so it cannot vote: {fault}",
                 hint="free space on that disk, or repair it, and then try again",
             )
         same = [node for node, voter in found.present if voter == present[name] and node != name]
@@ -201,8 +204,8 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Vot
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
-                hint=f"stop the voter on {name} and move its ledger away: the node then gets a voter of its "
-                "own",
+                hint=f"stop `polity agent` or the hook on {name}, move its ledger away, and start it again; "
+                "the node then gets its own voter id",
             )
         enrol.append(Enrolled(present[name], name))
     return VoterChange(enrol=tuple(enrol))
@@ -218,7 +221,7 @@ def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection
     names = frozenset(known_as(node, enrolled) for node in nodes)
     for name in names:
         if name not in enrolled and known_as(name, members) not in members:
-            raise BadInput(f"{name} is not enrolled", hint=f"the voters are {', '.join(enrolled)}")
+            raise BadInput(f"{name} is not on the voter list", hint=f"the voters are {', '.join(enrolled)}")
     return VoterChange(strike=names)
 
 
@@ -229,7 +232,7 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> V
     new = known_as(new, members)
     if new != old and {old, new} <= {e.node for e in found.electorate.goal.voters}:
         raise BadInput(
-            f"{new} is a voter already, so it cannot replace {old}",
+            f"{new} is already a voter, so it cannot replace {old}",
             hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
     wish = wish_to_add(session, [new], found)

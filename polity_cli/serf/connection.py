@@ -63,13 +63,14 @@ _BARE_ERRORS = ("Authentication required", "Handshake required", "Unsupported co
 _AUTH_HINT = (
     "Serf refused the connection. Set SERF_RPC_AUTH to its rpc_auth token, or put the token into a file and "
     + Hint(
-        "name that with --rpc-auth-file or POLITY_RPC_AUTH_FILE", for_library="name it with rpc_auth_file="
+        "pass its path with --rpc-auth-file or POLITY_RPC_AUTH_FILE",
+        for_library="pass its path as rpc_auth_file=",
     )
-    + ". A Serf agent without a token refuses every token"
+    + ". If the Serf agent has no token configured, do not send one"
 )
 _ADDRESS_HINT = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
 _NOT_SERF_HINT = (
-    "is this the address of Serf's RPC (port 7373 by default), not of its gossip or of another server?"
+    "check that this is Serf's RPC address (port 7373 by default), and not its gossip port or another server"
 )
 
 
@@ -194,7 +195,8 @@ class Connection:
             raise
         except OSError as error:
             raise SerfUnreachable(
-                f"cannot tell who listens at {self.addr}: {error.strerror}", hint=_unreachable_hint(self.addr)
+                f"cannot determine which user is listening at {self.addr}: {error.strerror}",
+                hint=_unreachable_hint(self.addr),
             ) from None
 
     def call(
@@ -274,7 +276,7 @@ class Connection:
     def timed_out(self, command: str, timeout_s: float) -> SerfTimeout:
         return SerfTimeout(
             f"the Serf agent at {self.addr} did not answer within {timeout_s:.3g} s (asked for: {command})",
-            hint=("" if command == "handshake" else "the agent may still carry out the request. ")
+            hint=("" if command == "handshake" else "the Serf agent may still carry out the request. ")
             + "It may be paused or busy, or it may not be Serf: "
             + _NOT_SERF_HINT,
         )
@@ -355,7 +357,7 @@ class Connection:
             for value in self._decoder.feed(data):
                 self._handle_value(value)
         except SerfProtocolError as error:
-            self._lose(SerfProtocolError, f"what answers at {self.addr} is {error}")
+            self._lose(SerfProtocolError, f"the response from {self.addr} is {error}")
 
     def _handle_value(self, value: object) -> None:
         header = parse_header(value)
@@ -437,8 +439,9 @@ def _unreachable_hint(addr: str) -> str:
     if addr.endswith(":7946"):
         return "7946 is usually Serf's gossip port; its RPC port is 7373"
     return (
-        f"check that the agent runs: serf info -rpc-addr={shlex.quote(addr)}. If its RPC address is another "
-        "one, " + Hint("set --rpc-addr or SERF_RPC_ADDR", for_library="give rpc_addr= or set SERF_RPC_ADDR")
+        f"check that the Serf agent is running: serf info -rpc-addr={shlex.quote(addr)}. If it uses a "
+        "different RPC address, "
+        + Hint("set --rpc-addr or SERF_RPC_ADDR", for_library="pass rpc_addr= or set SERF_RPC_ADDR")
     )
 
 

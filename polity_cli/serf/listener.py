@@ -59,9 +59,10 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
         _last_users[addr] = uid
         return
     raise SerfUntrusted(
-        f"the program at {addr} runs as the user {account_name(uid) or uid}, and does not get Serf's token",
-        hint="see with `ss -ltnp` what listens there, and end it unless it is your Serf. Only if it is, "
-        "name its user as rpc_user in polity.toml, or in POLITY_RPC_USER",
+        f"not sending the Serf RPC token: the program at {addr} runs as the user "
+        f"{account_name(uid) or uid}, which is not trusted",
+        hint="run `ss -ltnp` to identify the program. If it is your Serf agent, set rpc_user in "
+        "polity.toml, or POLITY_RPC_USER, to that user. Otherwise stop it",
     )
 
 

@@ -72,7 +72,9 @@ def _check(method: Callable[..., object], parameter: Parameter, value: object) -
     raise BadType(
         f"{call}(): {parameter.name} must be {' or '.join(wanted)}, "
         f"not {type(value).__name__} ({reprlib.repr(value)})",
-        hint="give seconds as a number, such as 30" if float in members else f"see `pydoc polity_cli.{call}`",
+        hint="pass the number of seconds, for example 30"
+        if float in members
+        else f"see `pydoc polity_cli.{call}`",
     )
 
 

@@ -12,7 +12,7 @@ HUNG_S = 3.0
 def hung_disk(folder: str) -> Unfit:
     return Unfit(
         f"the disk of {folder} hangs",
-        hint="see `dmesg`. `polity status` and `polity drain` work without that disk",
+        hint="check `dmesg` for disk errors. `polity status` and `polity drain` still work without that disk",
     )
 
 

@@ -19,4 +19,8 @@ def exempt_units() -> None:
         if not read(PATH):
             apply(FileChanges({PATH: _TEXT}, []))
     except Unfit as error:
-        logger.warning("needrestart may stop polity's work after an upgrade: %s", error)
+        logger.warning(
+            "cannot configure needrestart, so it may stop polity's services and jobs after a package "
+            "upgrade: %s",
+            error,
+        )

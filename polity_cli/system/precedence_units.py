@@ -61,4 +61,4 @@ def install() -> None:
             apply(FileChanges(files, []))
             systemd.systemctl("daemon-reload")
     except Unfit as error:
-        logger.warning("polity gets no precedence over other programs: %s", error)
+        logger.warning("cannot give polity priority over other programs for CPU and memory: %s", error)

@@ -189,11 +189,13 @@ def _not_found_hint(name: str) -> str:
     """Return the hint for a program that was not found."""
     interpreter = _missing_interpreter(name)
     if interpreter.endswith("\r"):
-        return f"it has the line ends of Windows: sed -i 's/\\r$//' {shlex.quote(name)}"
+        return (
+            f"the script has Windows line endings; convert them with: sed -i 's/\\r$//' {shlex.quote(name)}"
+        )
     if interpreter:
-        return f"it is a script for {interpreter}, which is not there: see its #! line"
+        return f"the interpreter {interpreter} was not found; check the script's #! line"
     if " " in name:
-        return "leave out the quotes around the whole command, or write: sh -c 'COMMAND'"
+        return "remove the quotes around the whole command, or write: sh -c 'COMMAND'"
     if "=" in name:
         return "to set a variable, write: env NAME=VALUE COMMAND"
     return "check its name and PATH"
@@ -203,7 +205,9 @@ def not_started(error: OSError, name: str) -> NotStarted:
     """Return the error for a command that could not be started, with the exit code that env(1) would use."""
     message = f"{name!r} cannot be started: {error.strerror or error}"
     if error.errno in (errno.EAGAIN, errno.ENOMEM):
-        return NotStarted(message, 125, hint="the host lacks memory or processes: try again")
+        return NotStarted(
+            message, 125, hint="the host is out of memory or has reached its process limit; try again"
+        )
     if error.errno == errno.ENOENT:
         return NotStarted(message, 127, hint=_not_found_hint(name))
     return NotStarted(message, 126, hint="it must be executable, and a script must begin with #!")

@@ -21,7 +21,7 @@ def listen(reload: Callable[[], str]) -> None:
     try:
         listener = socket.create_server(_name(os.getpid()), family=socket.AF_UNIX)
     except OSError as error:
-        logger.debug("a reload cannot be awaited: %s", error)
+        logger.debug("cannot listen for reload requests: %s", error)
         return
     start_thread("reloads", _serve, listener, reload)
 
@@ -31,7 +31,9 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
         caller, _ = listener.accept()
         with caller, suppress(OSError):
             _, uid = _peer_of(caller)
-            error = reload() if uid in (0, os.geteuid()) else "only root and its own user may reload it"
+            error = (
+                reload() if uid in (0, os.geteuid()) else ("only root and the user it runs as may reload it")
+            )
             caller.sendall((error or _OK).encode(errors="replace"))
 
 
@@ -43,11 +45,11 @@ def request(pid: int) -> None:
             if line.connect_ex(_name(pid)) or _peer_of(line)[0] != pid:
                 os.kill(pid, signal.SIGHUP)
                 return
-            answer = line.recv(4096).decode(errors="replace") or "it has ended"
+            answer = line.recv(4096).decode(errors="replace") or ("it has exited")
     except OSError as error:
         answer = str(error)
     if answer != _OK:
-        raise Unfit(f"the process {pid} has not reloaded: {answer}", hint="`journalctl -u polity` says more")
+        raise Unfit(f"cannot reload process {pid}: {answer}", hint="see `journalctl -u polity` for details")
 
 
 def _name(pid: int) -> str:

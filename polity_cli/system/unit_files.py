@@ -42,7 +42,7 @@ def apply(changes: FileChanges) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot change {error.filename or 'a file'}: {error.strerror}",
-            hint="correct that, and run this command again",
+            hint="fix the problem, and run this command again",
         ) from None
     finally:
         os.umask(umask)

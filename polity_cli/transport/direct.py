@@ -455,7 +455,7 @@ class DirectNetwork:
             else:
                 request.is_queried = True
                 logger.debug(
-                    "sending %s by Serf; silent: %s; out of the agent's reach: %s",
+                    "sending %s through Serf; no answer from: %s; no direct connection to: %s",
                     type(request.message).__name__,
                     sorted(request.silent),
                     sorted(request.unreachable),

@@ -64,8 +64,8 @@ def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
     with ledger.transaction(ELECTORATE) as transaction:
         if transaction.me.polity != polity:
             raise LedgerError(
-                f"the voter of {ledger.path} has entered another polity meanwhile",
-                hint="check with `polity voters`, then decide again",
+                f"the ledger {ledger.path} has joined a different cluster in the meantime",
+                hint="check `polity voters` before you try again",
             )
         copy_ledger(ledger.path, backup)
         transaction.become(VoterIdentity(os.urandom(ID_BYTES), NO_POLITY, 0, b""), b"", {})

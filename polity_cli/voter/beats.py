@@ -152,7 +152,9 @@ class BeatVoter:
                 except (LedgerError, OSError) as error:
                     failures += 1
                     logger.warning(
-                        "renewals of leases may need the disk again: %s", error, extra=occurrence(failures)
+                        "cannot update the ledger for heartbeats, so lease renewals may be slower: %s",
+                        error,
+                        extra=occurrence(failures),
                     )
                     pause_s = _TICK_S
                     wake = stop
@@ -238,22 +240,25 @@ def _log_refusals(beat: m.Beat, verdicts: bytes, view: _LedgerCache, *, is_in_ep
         if is_kept:
             continue
         if not is_in_epoch:
-            why = f"the beat is of electorate {beat.epoch}, and this voter is in {view.me.epoch}"
+            why = (
+                f"the heartbeat is for voter list version {beat.epoch}, but this voter has version "
+                f"{view.me.epoch}"
+            )
         elif not view.is_current[lease]:
             why = "this voter knows a later term"
         else:
             why = "the ledger does not cover that lease yet"
         logger.debug(
-            "%s: does not keep the beat of %s (term %d), because %s", lease.role, lease.node, lease.term, why
+            "%s: rejecting the heartbeat of %s (term %d), because %s", lease.role, lease.node, lease.term, why
         )
 
 
 def _log_end(rest: RunningLease) -> None:
-    why = "no beat has come for a whole lease"
+    why = "no heartbeat arrived before it expired"
     if rest.left_ms > 0:
-        why = f"it was released or replaced, or an agent ends; {rest.left_ms} ms are left"
+        why = f"it was released or replaced, or `polity agent` is stopping; {rest.left_ms} ms are left"
     logger.debug(
-        "%s: stops renewing the lease of %s (term %d), because %s", rest.role, rest.node, rest.term, why
+        "%s: no longer renewing the lease of %s (term %d), because %s", rest.role, rest.node, rest.term, why
     )
 
 

@@ -172,7 +172,8 @@ class LedgerDb:
         except FAULTS as error:
             if not self._has_thread_lock and getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY":
                 raise LedgerError(
-                    f"the ledger {self.path} stays locked, and an earlier write of this process still waits",
+                    f"the ledger {self.path} is still locked, and an earlier write by this process has not "
+                    "finished",
                     hint=f"check whether its disk is slow, and who else has it open: "
                     f"fuser -v {shell_line([self.path])}",
                 ) from error

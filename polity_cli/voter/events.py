@@ -78,7 +78,7 @@ class Voter:
             self._logger.warning("%s", error)
         except SerfRequestError as error:
             if not any(text in str(error) for text in _LATE_REPLY_ERRORS):
-                self._logger.warning("serf refused an answer: %s", error)
+                self._logger.warning("the Serf agent rejected a reply: %s", error)
 
     def votes(self, has_tag: Callable[[], bool]) -> bool:
         """Whether this node is enrolled or has the voters' tag."""

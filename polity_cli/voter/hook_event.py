@@ -56,7 +56,9 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
     """Return the voter's answer, or None if the event needs none."""
     kind = os.environ.get("SERF_EVENT", "")
     if not kind:
-        raise RuntimeError("this is an event handler for serf agent; see `polity serf-config`")
+        raise RuntimeError(
+            "polity-hook is an event handler and must be started by the Serf agent; see `polity serf-config`"
+        )
     if kind.startswith("member-"):
         try:
             from polity_cli.config.settings import has_roles  # noqa: PLC0415 - queries need no TOML parser
@@ -150,7 +152,7 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
     except OSError as error:
         from polity_cli.voter.hook_log import log_error  # noqa: PLC0415 - only an error needs `logging`
 
-        log_error("cannot check the electorate: %s", error)
+        log_error("cannot check the voter list: %s", error)
 
 
 def _has_run_records(state_dir: str) -> bool:

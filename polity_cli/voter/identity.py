@@ -47,9 +47,9 @@ class Identity:
         if old is None or not self._is_other_host(old.host):
             return None
         if old.machine_id and _machine_id() not in ("", old.machine_id):
-            other = "another machine id"
+            other = "a different machine ID"
         elif _has_other_cards(old):
-            other = "other network cards"
+            other = "different network interfaces"
         else:
             return None
         text = f"this machine is a copy of {self.node}: it is called {_host()}, and has {other}"
@@ -83,7 +83,7 @@ class Identity:
         old = self._read() or Marks(first_host=self.node)
         if self._is_other_host(old.first_host):
             return f"is called {_host()}"
-        return "has other network cards" if _has_other_cards(old) else ""
+        return "has different network interfaces" if _has_other_cards(old) else ""
 
     @property
     def is_named_like_host(self) -> bool:
@@ -95,8 +95,8 @@ class Identity:
         if self.is_named_like_host:
             command += " --name NAME"
         return (
-            f"if no other machine is {self.node}, join with {shell_option('--name', self.node)}. If this is "
-            f"a copy, `{command}` makes it a node of its own"
+            f"if this machine is the only {self.node}, run `polity join` with "
+            f"{shell_option('--name', self.node)}. If it is a copy, run `{command}` to add it as a new node"
         )
 
     def _is_other_host(self, recorded: str) -> bool:

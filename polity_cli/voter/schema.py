@@ -136,9 +136,9 @@ def file_exists(path: str, node: str) -> bool:
         # The size is read again, since another process may have created both files meanwhile.
         if not size and os.path.exists(log) and not _size(path):
             raise LedgerError(
-                f"the ledger {path} is gone, but its log is there: {log}",
-                hint="they belong together: put the ledger back. Or move the log away as well; then this "
-                "node becomes a new voter",
+                f"the ledger {path} is missing, but its write-ahead log still exists: {log}",
+                hint="if the ledger was moved, put it back. Otherwise move the log away too; this node "
+                "then becomes a new voter",
             )
         return _size(path) is not None
 
@@ -172,7 +172,7 @@ def _check_node(node: str) -> None:
     except BadInput as error:
         raise LedgerError(
             f"this node cannot have a ledger: {error}",
-            hint="give the Serf agent another name (serf agent -node=...)",
+            hint="restart the Serf agent with another name (serf agent -node=...)",
         ) from error
 
 
@@ -191,8 +191,9 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version > SCHEMA_VERSION:
         raise LedgerError(
-            f"the ledger {path} is of schema {version}; this polity knows {SCHEMA_VERSION} at most",
-            hint="install the newer polity that wrote it on this node again, and keep the file as it is",
+            f"the ledger {path} has schema version {version}, but this version of polity supports only up "
+            f"to {SCHEMA_VERSION}",
+            hint="reinstall the newer version of polity on this node, and do not modify the file",
         )
     _enable_wal(db, path, busy_timeout_s)
     if version < SCHEMA_VERSION:
@@ -207,10 +208,10 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
     if owner != node:
         raise LedgerError(
             f"the ledger {path} belongs to the node {owner!r}, not to {node!r}",
-            hint=f"if the node was renamed, call the file {_former_name(path, node, owner)} again, its -wal "
-            f"and -shm too. Then name the node {owner} again, or run "
-            f"`polity voters replace {shell_word(owner, node)}`. "
-            f"If {owner} runs elsewhere, this is a copy, which must not vote: move it away",
+            hint=f"if the node was renamed, rename the file back to {_former_name(path, node, owner)}, "
+            f"along with its -wal and -shm files. Then either change the node name back to {owner}, or "
+            f"run `polity voters replace {shell_word(owner, node)}`. If {owner} is running elsewhere, "
+            "this file is a copy and must not be used: move it away",
         )
 
 
@@ -236,11 +237,10 @@ def _enable_wal(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> Non
             sleep(0.002)
     if mode != "wal":
         raise LedgerError(
-            f"the ledger {path} is on a file system that lacks the shared memory it needs",
+            f"the ledger {path} is on a file system that does not support SQLite's shared memory",
             hint=Hint(
-                "keep it on a local disk: name another folder with --state-dir or POLITY_STATE_DIR",
-                for_library="keep it on a local disk: "
-                "name another folder with state_dir= or POLITY_STATE_DIR",
+                "choose a directory on a local disk with --state-dir or POLITY_STATE_DIR",
+                for_library="choose a directory on a local disk with state_dir= or POLITY_STATE_DIR",
             ),
         )
 
@@ -319,8 +319,9 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     ):
         return LedgerError(
             f"{where} is damaged: {error}",
-            hint="this node does not vote. Stop the processes that have it open, then move the file away "
-            "with its -wal and -shm, and keep them. The node becomes a new voter outside of this electorate",
+            hint="this node cannot vote. Stop the processes that have the file open, then move the file "
+            "away with its -wal and -shm files, and keep them. The node then becomes a new voter, "
+            "which has to be added to the voter list",
         )
     if (
         name == "SQLITE_FULL"
@@ -328,8 +329,9 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
         or (name.startswith(("SQLITE_IOERR", "SQLITE_CANTOPEN")) and _is_disk_full(path))
     ):
         return DiskFull(
-            f"{where} cannot grow, the disk is full",
-            hint="free some space on that file system. Nothing was lost, and the voter then answers again",
+            f"{where} cannot be written: the disk is full",
+            hint="free some space on that file system. No data was lost, and the node resumes voting "
+            "automatically",
         )
     missing = _missing_resource(error, name)
     if missing is not None:
@@ -338,17 +340,20 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
         return LedgerError(
             f"{where} cannot be opened for writing: {error}",
             hint=Hint(
-                "check the permissions of its folder, or name another with --state-dir or POLITY_STATE_DIR",
-                for_library="check the permissions of its folder, "
-                "or name another with state_dir= or POLITY_STATE_DIR",
+                "check the permissions of its directory, or choose another one with --state-dir or "
+                "POLITY_STATE_DIR",
+                for_library="check the permissions of its directory, or choose another one with state_dir= "
+                "or POLITY_STATE_DIR",
             ),
         )
     if name.startswith("SQLITE_BUSY"):
         return LedgerError(
-            f"{where} stays locked by another process",
-            hint=f"see which one it is: fuser -v {shell_line([path, f'{path}-shm'])}",
+            f"{where} is locked by another process",
+            hint=f"to find that process, run: fuser -v {shell_line([path, f'{path}-shm'])}",
         )
-    return LedgerError(f"{where} fails: {error}", hint="check the disk (dmesg) and run `polity doctor`")
+    return LedgerError(
+        f"{where} cannot be accessed: {error}", hint="check the disk (dmesg) and run `polity doctor`"
+    )
 
 
 def _missing_resource(error: Exception, name: str) -> Unfit | None:

@@ -125,7 +125,7 @@ def _history(value: object) -> tuple[HistoryEntry, ...]:
 def _slot(value: object) -> str:
     slot = text(value, 0, MAX_SLOT_BYTES)
     if not is_plain(slot):
-        raise Garbled("a slot has letters, digits and few other characters")
+        raise Garbled("a slot contains invalid characters")
     return slot
 
 
@@ -356,7 +356,7 @@ def decode_reply(data: bytes, most: int = 2 * RESPONSE_BYTES) -> m.Reply:
 def _decode(data: bytes, most: int) -> tuple[int, object, bytes]:
     fields = split(data, most, _LIST_AT) if data[1:3] in _LONG_LIST_KINDS else array(unpack(data, most))
     if len(fields) < 2:
-        raise Garbled("not a message of polity")
+        raise Garbled("not a polity message")
     version, kind, *values = fields
     check_version(version, VERSION, "a message")
     if type(kind) is not int or kind not in _SHAPES:

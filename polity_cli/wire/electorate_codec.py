@@ -31,7 +31,7 @@ def _pack_record(record: Electorate) -> bytes:
 def decode_record(data: bytes) -> Electorate:
     """Decode a record. Raises Garbled, also for duplicate or unsorted voters and for unsafe rules."""
     fields = array(unpack(data, codec.MAX_PAGES * codec.PAGE_BYTES))
-    check_version(fields[0] if fields else None, RECORD_VERSION, "an electorate's record")
+    check_version(fields[0] if fields else None, RECORD_VERSION, "a voter list")
     _, polity, epoch, rolls = array(fields, 4)
     record = Electorate(
         sized(polity, ID_BYTES),
@@ -39,9 +39,9 @@ def decode_record(data: bytes) -> Electorate:
         tuple(_roll(roll) for roll in array(rolls, 1, 2)),
     )
     if not record.epoch or record.is_joint != is_joint_epoch(record.epoch):
-        raise Garbled("the epochs of records begin with 1, and only even ones are joint")
+        raise Garbled("a voter list has an invalid version number")
     if _pack_record(record) != data:
-        raise Garbled("not the one encoding of this record")
+        raise Garbled("a voter list is not in its canonical encoding")
     return record
 
 
@@ -56,12 +56,12 @@ def _roll(value: object) -> VoterSet:
         or len(enrolled) > MAX_VOTERS
         or sorted({e.voter for e in enrolled}) != [e.voter for e in enrolled]
     ):
-        raise Garbled("an electorate lists 1 to 255 voters, each once, in order")
+        raise Garbled("a voter list must contain 1 to 255 distinct voters, in sorted order")
     rule = QuorumRule(whole(millionths, 1_000_000), whole(min_votes, 255))
     try:
         classic_quorum(len(enrolled), rule)
     except BadInput as error:
-        raise Garbled(f"an electorate with an unsafe rule: {error}") from None
+        raise Garbled(f"a voter list has an unsafe quorum rule: {error}") from None
     return VoterSet(tuple(enrolled), rule)
 
 

@@ -58,7 +58,7 @@ def array(value: object, *sizes: int) -> list[object]:
 def check_version(version: object, spoken: int, what: str) -> None:
     """Raise Garbled unless `version` is `spoken`; FutureVersion if it is newer."""
     if type(version) is not int or version < 1:
-        raise Garbled(f"not {what} of polity")
+        raise Garbled(f"not {what} in polity's format")
     if version < spoken:
         raise Garbled(f"{what} of version {version}; this program speaks version {spoken}")
     if version > spoken:
@@ -80,7 +80,7 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
         found = []
         for data in array(value):
             if not isinstance(data, bytes):
-                raise Garbled("a message with a longer header than any of polity")
+                raise Garbled("the message header is too long")
             entry = known.get(data)
             if entry is None:
                 entry = known[data] = check(unpack(data, len(data)))
@@ -114,7 +114,7 @@ def split(data: bytes, most: int, at: int) -> list[object]:
     except Exception as error:  # noqa: BLE001 - the exceptions of msgpack have no common base
         raise Garbled(f"not msgpack ({type(error).__name__})") from None
     if data[unpacker.tell() :] not in (b"", b"\n"):
-        raise Garbled("something follows the message")
+        raise Garbled("unexpected data after the message")
     return fields
 
 
@@ -139,7 +139,7 @@ def unpack(data: bytes, most: int) -> object:
         )
     except msgpack.ExtraData as error:
         if error.extra != b"\n":
-            raise Garbled("something follows the message") from None
+            raise Garbled("unexpected data after the message") from None
         value = error.unpacked
     except Exception as error:  # noqa: BLE001 - the exceptions of msgpack have no common base
         raise Garbled(f"not msgpack ({type(error).__name__})") from None

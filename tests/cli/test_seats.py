@@ -30,7 +30,7 @@ def test_nodes_take_show_and_give_back_seats(nodes):
     shown = ask(n3, "who", *two, code=0)
     assert (shown["role"], [seat["holder"] for seat in shown["seats"]]) == ("pool#2", [None, "n2"])
     run(n2, "elect", "pool#3", code=0)
-    assert "somebody allows more than 2" in run(n3, "who", *two, "--address", code=0)[1]
+    assert "another process allows more than 2" in run(n3, "who", *two, "--address", code=0)[1]
     assert [it["seat"] for it in ask(n2, "resign", "pool", "--max", "3", code=0)["seats"]] == [2, 3]
     ask(n2, "resign", *two, code=4)
 

@@ -32,4 +32,4 @@ def test_run_and_slots_warn_of_days_on_which_debians_cron_never_fires(nodes: Dev
     line = ("weekly", "--slot", "0 0 * * mon-sun")
     for words in (("run", *line, "--", "true"), ("slots", *line)):
         said = run(nodes["n1"], *words, code=0)[1]
-        assert said.endswith("write mon-7 for mon-sun\n") != os.path.exists("/usr/sbin/crond")
+        assert said.endswith("write mon-7 instead of mon-sun\n") != os.path.exists("/usr/sbin/crond")

@@ -77,7 +77,7 @@ def test_sync_replaces_a_voter_that_lost_its_ledger(cluster: ClusterFactory) -> 
     answer = ask(n2, "voters")
     rows = [row for row in answer.data["voters"] if row["node"] == "n3"]
     assert [row["enrolled"] for row in rows] == [True, False], answer
-    assert "not the ledger that is enrolled" in answer.data["hint"]
+    assert "the ledger has been replaced" in answer.data["hint"]
     changed = ok(ask(n2, "voters", "sync")).data
     assert (changed["enrols"], changed["strikes"]) == (["n3"], ["n3"])
     after = enrolled(n1)
@@ -113,7 +113,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused(cluster: ClusterFactory)
     n3.kill_voter()
     refused = ask(n1, "voters", "rule", "--min-votes", "3")
     assert refused.code == UNFIT, refused
-    assert "3 voters, of which 2 answer" in refused.data["error"]
+    assert "3 voters, of which 2 are reachable" in refused.data["error"]
     refused = ask(n1, "voters", "remove", "n2")
     assert refused.code == UNFIT, refused
     assert ask(n1, "voters", "remove", "n9").code == 2

@@ -75,9 +75,9 @@ def test_an_error_names_both_polities_of_a_cluster() -> None:
     cluster.down.add("n1")
     with pytest.raises(TwoPolities) as caught:
         who(cluster, record)
-    assert f"n2, n3 in {POLITY.hex()}, which was asked" in str(caught.value)
+    assert f"n2, n3 in {POLITY.hex()}, which received this request" in str(caught.value)
     assert f"m1, m2, m3 in {b'polity-2'.hex()}" in str(caught.value)
-    assert "another namespace" in caught.value.hint
+    assert "a different namespace" in caught.value.hint
     assert "`polity dissolve`" in caught.value.hint
     assert "may still take effect" not in caught.value.hint
 
@@ -85,7 +85,7 @@ def test_an_error_names_both_polities_of_a_cluster() -> None:
 def test_an_error_names_three_polities_with_their_nodes() -> None:
     error = two_polities(b"polity-1", {"n1": b"polity-1", "m1": b"polity-2", "k1": b"polity-3", "new": b""})
     told = [f"{node} in {polity.hex()}" for node, polity in (("n1", b"polity-1"), ("m1", b"polity-2"))]
-    assert str(error).startswith("3 polities meet")
+    assert str(error).startswith("3 separate polity clusters")
     assert all(words in str(error) for words in (*told, f"k1 in {b'polity-3'.hex()}"))
     assert "new" not in str(error)
 
@@ -132,7 +132,7 @@ def test_another_polity_is_reported_if_it_has_answered_when_the_outcome_is_known
     assert f"m1, m2, m3 in {b'polity-2'.hex()}" in str(caught.value)
     what = f"n1 holds {ROLE} (term 1)" if purpose is Purpose.ELECT else f"{ROLE} is vacant (term 0)"
     assert caught.value.hint.startswith(
-        f"decided nevertheless in the polity that was asked: {what}; separate"
+        f"the request was completed in the cluster that received it: {what}; disconnect"
     )
     assert (cluster.ledger("n2").register(ROLE).confirmed.holder == "n1") == (purpose is Purpose.ELECT)
 

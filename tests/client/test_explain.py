@@ -95,7 +95,7 @@ def test_an_error_says_if_the_holder_is_not_alive(status: str | None, word: str)
     assert isinstance(lost, LostElection)
     assert str(lost) == "n2 holds backup (term 7)" + (f", and is {word} in Serf" if word else "")
     assert lost.is_gone == bool(word)
-    assert ("if n2 is gone for good, " in lost.hint) == bool(word)
+    assert ("if n2 is permanently down, " in lost.hint) == bool(word)
 
 
 def test_a_role_that_was_never_held_may_be_mistyped() -> None:
@@ -128,7 +128,7 @@ def test_no_quorum_names_the_silent_voters() -> None:
     assert isinstance(nobody, NoQuorum)
     assert str(nobody) == "no quorum for backup: 3 of 5 voters are needed; no answer from n4, n5"
     assert nobody.exit_code == 5
-    assert "this command cannot take effect later" in nobody.hint
+    assert "the request is not pending" in nobody.hint
     assert str(error(Verdict.NO_QUORUM)) == "no quorum for backup: 3 of 5 voters are needed"
 
 
@@ -143,13 +143,13 @@ def test_an_unknown_outcome_says_why_and_how_to_find_out(purpose: Purpose, doing
     assert (
         str(unknown) == f"it is not known whether the {doing} for backup took effect; no answer from n1, n3"
     )
-    assert "`polity who backup` once 3 voters answer" in unknown.hint
-    assert "the same command again settles it" in unknown.hint
+    assert "`polity who backup` once 3 voters are reachable" in unknown.hint
+    assert "the same command again to get a definite result" in unknown.hint
 
 
 def test_an_unknown_outcome_says_if_the_role_has_changed_since() -> None:
     unknown = error(Verdict.UNKNOWN, HELD)
-    assert str(unknown).endswith("took effect; the role has gone on to term 7 since")
+    assert str(unknown).endswith("took effect; the role has since moved on to term 7")
 
 
 @pytest.mark.parametrize(

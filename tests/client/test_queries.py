@@ -110,7 +110,7 @@ def test_an_error_says_that_all_records_were_unreadable() -> None:
         return [(node, codec.encode(reply._replace(data=future, digest=electorate_codec.digest(future))))]
 
     cluster.tamper = lie
-    with pytest.raises(NoQuorum, match=r"no voter .* can read") as caught:
+    with pytest.raises(NoQuorum, match=r"cannot read the voter list sent by") as caught:
         queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock))
     assert "version" in caught.value.hint
     assert cluster.network.undecodable

@@ -55,13 +55,13 @@ def test_a_new_node_joins_neither_of_two_polities(simulated):
 def test_a_node_without_a_record_does_not_speak_for_silent_voters(simulated):
     """Its voter answers the same after the loss of its ledger."""
     cluster = simulated(0, 3)
-    with pytest.raises(NotFounded, match="nobody has founded"):
+    with pytest.raises(NotFounded, match="no polity cluster has been bootstrapped"):
         cluster.session("n1").who("job")
     cluster.kill("n3")
-    with pytest.raises(NotFounded, match="no polity is known to n1, n2, and n3 did not answer"):
+    with pytest.raises(NotFounded, match="no cluster state was found on n1, n2, and n3 did not answer"):
         cluster.session("n1").who("job")
     cluster.kill("n2")
-    with pytest.raises(NoQuorum, match="no polity is known to n1, and n2, n3 did not answer"):
+    with pytest.raises(NoQuorum, match="no cluster state was found on n1, and n2, n3 did not answer"):
         cluster.session("n1").who("job")
 
 

@@ -132,7 +132,7 @@ def test_a_new_role_is_not_named_with_the_quotes_around_a_name(node, session):
 
 
 def test_a_new_role_beside_one_of_another_case_is_told(node):
-    note = "{} is a new role beside {}, because case matters in names\n"
+    note = "{} is a new role, separate from {}, because role names are case-sensitive\n"
     elected = node.polity("elect", "Backup")
     assert (elected.returncode, elected.stderr) == (0, note.format("Backup", "backup"))
     assert node.polity("elect", "Backup").stderr == ""

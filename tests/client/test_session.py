@@ -35,7 +35,7 @@ def test_a_role_is_transferred_only_to_a_node_that_serf_shows_alive(simulated):
     session = cluster.session("n1")
     session.elect("job")
     cluster.status |= {"n1": "leaving", "n3": "failed"}
-    with pytest.raises(BadInput, match="does not show n3 alive") as caught:
+    with pytest.raises(BadInput, match="does not show n3 as alive") as caught:
         session.transfer("job", "n3")
     assert caught.value.hint == "these nodes are alive: n2"
     assert session.transfer("job", "n1", anew=True).tenure.term == 3

@@ -50,7 +50,7 @@ def test_serf_starts_again_with_a_full_tags_file(cluster):
     file = node.folder / "tags.json"
     file.write_text(json.dumps({"many": "x" * 460}))
     restart_serf(node, tags=None, tags_file=str(file))
-    logged(node, "refuses its tag")
+    logged(node, "rejected the tag")
     assert "polity-direct" not in file.read_text()
     printed = node.polity("serf-config", "--agent")
     assert "serf tags -set polity=voter" in printed.stderr

@@ -42,7 +42,7 @@ def test_a_block_excludes_other_nodes_threads_and_commands_and_gives_the_role_ba
             n2.hold(role, wait=False).acquire()
         with pytest.raises(LostElection):
             n2.hold(role, wait=0.3).acquire()
-        with pytest.raises(Busy, match="this thread holds"):
+        with pytest.raises(Busy, match="this thread already holds"):
             n1.hold(role).acquire()
         with ThreadPoolExecutor() as pool, pytest.raises(Busy):
             pool.submit(n1.hold(role, wait=False).acquire).result()
@@ -50,7 +50,7 @@ def test_a_block_excludes_other_nodes_threads_and_commands_and_gives_the_role_ba
     assert (held.valid, held.lost.is_set(), held.wait(60)) == (False, False, False)
     assert n2.tenure(role)[:2] == (2, None)
     assert n2.tenure(role).released
-    with pytest.raises(BadInput, match="used already"):
+    with pytest.raises(BadInput, match="has already been used"):
         held.acquire()
 
 
@@ -158,7 +158,7 @@ def test_a_cancellation_at_any_moment_stays_one_and_leaves_nothing_held(polities
             assert task.cancelled()
             assert polities[1].query_role(role) is None, delay_ms
         async with polities[1].hold(role, wait=False):
-            with pytest.raises(Busy, match="this task holds"):
+            with pytest.raises(Busy, match="this task already holds"):
                 await polities[1].hold(role).__aenter__()
 
     asyncio.run(check())

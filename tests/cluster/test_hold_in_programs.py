@@ -132,7 +132,7 @@ def test_a_thread_of_a_pool_waits_for_a_hold_that_it_has_entered_for_other_work(
 
     first, second = dependency(), dependency()
     with ThreadPoolExecutor(1) as pool:
-        with pytest.raises(Busy, match="this thread holds"):
+        with pytest.raises(Busy, match="this thread already holds"):
             pool.submit(nested).result()
         pool.submit(first.__enter__).result()
         entered = pool.submit(second.__enter__)

@@ -745,7 +745,7 @@ def test_a_node_that_still_holds_the_role_can_run_the_next_slot(shared: DevClust
     ("words", "what"),
     [
         (("--slot", "0 3 * *"), "is not a cron schedule"),
-        (("--slot-id", "a b"), "not a slot"),
+        (("--slot-id", "a b"), "invalid slot ID"),
         (("--slot-id", "7", "--keep"), "cannot be used together"),
         (("--slot-id", "7", "--slot", "* * * * *"), "cannot be used together"),
     ],

@@ -44,7 +44,7 @@ def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None
         for agent in agents:
             code, stderr = end(agent)
             assert code == 0, stderr
-            assert "serf refused an answer" not in stderr, "late replies must not be logged"
+            assert "the Serf agent rejected a reply" not in stderr, "late replies must not be logged"
     rows = ask(nodes["n1"], "voters").data["voters"]
     assert [(row["node"], row["enrolled"], row["answers"]) for row in rows] == [
         (node.name, True, True) for node in nodes.nodes

@@ -51,7 +51,7 @@ only_if = "test -e /fit"
         ("roles = 3", "roles must be a table"),
         ('[roles]\nbackup = "x"', "roles.backup must be a table"),
         ("[[roles]]", "roles must be a table"),
-        ('[roles." backup"]', r"\[roles. backup\] is invalid: the role name begins or ends with a blank"),
+        ('[roles." backup"]', r"\[roles. backup\] is invalid: the role name begins or ends with whitespace"),
         ('[roles.""]', "the role name is empty"),
         ("[roles.x]\ntakeover = 3", "unknown setting 'roles.x.takeover'"),
         ('[roles.x]\ncandidate = "yes"', "roles.x.candidate must be true or false, not 'yes'"),

@@ -50,7 +50,7 @@ def test_every_key(tmp_path: Path) -> None:
         ('[watch]\nexec = "x"\nrole = "a"', "unknown setting 'watch.role'"),
         ('[watch]\nexec = "x"\nroles = "a"', "roles must be a list of strings"),
         ('[watch]\nexec = "x"\nroles = [1]', "roles must be a list of strings"),
-        ('[watch]\nexec = "x"\nroles = [" a"]', "begins or ends with a blank"),
+        ('[watch]\nexec = "x"\nroles = [" a"]', "begins or ends with whitespace"),
         ("[watch]\nexec = 3", "watch.exec must be a string"),
         ('[watch]\nexec = ""', "watch.exec must be a string"),
         ('[watch]\nexec = "x"\nevery_s = 0', "every_s must be a number of seconds above 0, not 0"),

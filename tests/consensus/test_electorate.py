@@ -121,7 +121,7 @@ def test_a_founding_record_is_sorted_and_of_epoch_one() -> None:
 
 
 def test_a_first_record_with_an_unsafe_rule_is_refused() -> None:
-    with pytest.raises(BadInput, match="can never give"):
+    with pytest.raises(BadInput, match="votes, but there are only"):
         first_record(b"a polity", roll(0, 1).voters, SimpleMajority)
     with pytest.raises(BadInput, match="unsafe"):
         first_record(b"a polity", roll(0, 1, 2, 3).voters, QuorumPercentage(0.3, 1))

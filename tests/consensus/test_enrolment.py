@@ -43,7 +43,7 @@ def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
 
 
 def test_a_wish_with_an_unsafe_rule_is_refused() -> None:
-    with pytest.raises(BadInput, match="never give"):
+    with pytest.raises(BadInput, match="votes, but there are only"):
         VoterChange(strike=frozenset({"n3"})).applied_to(roll(1, 2, 3))
     lenient = VoterChange(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
     assert lenient.applied_to(roll(1, 2, 3)).q == 2

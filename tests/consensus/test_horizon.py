@@ -93,7 +93,7 @@ def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
     cluster.on_ask = lambda message: isinstance(message, m.Prepare) and cluster.down.update(cluster.voters())
     outcome = alter(cluster, record, roll(1, 2, 3, 4))
     assert (outcome.carried, outcome.tombstones) == ((), 1)
-    assert "it continues" in error_of_change(outcome, in_doubt=False).hint
+    assert "again to continue" in error_of_change(outcome, in_doubt=False).hint
 
 
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])

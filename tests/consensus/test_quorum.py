@@ -53,7 +53,7 @@ def test_a_share_that_rounds_down_is_exceeded(share: float, n: int) -> None:
 def test_any_two_quorums_share_a_voter(n: int, millionths: int, min_votes: int) -> None:
     rule = QuorumRule(millionths, min_votes)
     if rule(n) > n:
-        with pytest.raises(BadInput, match="can never give"):
+        with pytest.raises(BadInput, match="votes, but there are only"):
             classic_quorum(n, rule)
         return
     q = classic_quorum(n, rule)
@@ -83,7 +83,7 @@ def test_a_rule_with_disjoint_quorums_is_refused(n: int, millionths: int) -> Non
     if rule(n) >= n // 2 + 1:
         assert classic_quorum(n, rule) == rule(n)
         return
-    with pytest.raises(BadInput, match="unsafe: two such quorums might share no voter"):
+    with pytest.raises(BadInput, match="unsafe: two groups of voters could each elect a node"):
         classic_quorum(n, rule)
 
 
@@ -91,7 +91,7 @@ def test_a_refusal_names_the_numbers() -> None:
     with pytest.raises(BadInput, match=r"a quorum of 2 of 5 voters is unsafe") as unsafe:
         classic_quorum(5, QuorumPercentage(0.2, 1))
     assert "at least 3 of 5" in unsafe.value.hint
-    with pytest.raises(BadInput, match=r"2 voters can never give the 3 votes") as unmet:
+    with pytest.raises(BadInput, match=r"requires 3 votes, but there are only 2 voters") as unmet:
         classic_quorum(2, SimpleMajority)
     assert "add voters until there are 3" in unmet.value.hint
 

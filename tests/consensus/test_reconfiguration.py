@@ -323,4 +323,6 @@ def test_a_change_reports_its_result_although_another_polity_has_answered() -> N
     with pytest.raises(TwoPolities) as caught:
         alter(cluster, record, record.current._replace(rule=QuorumPercentage(0.6, 1)))
     assert cluster.ledger("n1").me().epoch == 3
-    assert caught.value.hint.startswith("changed nevertheless in the polity that was asked: electorate 3; ")
+    assert caught.value.hint.startswith(
+        "the change was completed in the cluster that received it: voter list version 3; "
+    )

@@ -49,7 +49,7 @@ def test_a_valid_slot_is_returned_unchanged(slot: str) -> None:
 
 @pytest.mark.parametrize("slot", ["", " ", "a b", "x" * (MAX_SLOT_BYTES + 1), "é", "७", "a\n", "a;b"])
 def test_an_invalid_slot_is_refused_with_an_example(slot: str) -> None:
-    with pytest.raises(BadInput, match="not a slot") as caught:
+    with pytest.raises(BadInput, match="invalid slot ID") as caught:
         check_slot(slot)
     assert "2026-11-24" in caught.value.hint
 

@@ -65,14 +65,14 @@ def test_a_valid_role_name_is_returned_unchanged(name: str) -> None:
     ("name", "why"),
     [
         ("", "is empty"),
-        ("x" * (MAX_ROLE_BYTES + 1), "129 bytes long, 128 at most"),
+        ("x" * (MAX_ROLE_BYTES + 1), "129 bytes long, but the maximum is 128"),
         ("ü" * 65, "130 bytes long"),
         ("a\nb", "control character"),
         ("a\tb", "control character"),
         ("a\x7fb", "control character"),
         ("a\x85b", "control character"),
-        (" a", "begins or ends with a blank"),
-        ("a\u3000", "begins or ends with a blank"),
+        (" a", "begins or ends with whitespace"),
+        ("a\u3000", "begins or ends with whitespace"),
         ("a\udcffb", "not valid UTF-8"),
     ],
 )

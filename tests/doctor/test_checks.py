@@ -33,7 +33,7 @@ def test_a_renamed_node_is_told_how_to_keep_its_place(cluster):
     rename_ledger(n3, "n3", "db3")
     refused = ask(n3, "doctor")
     assert refused.code == UNFIT
-    assert "call the file polity@n3.ledger again" in found(refused, "ledger")["advice"]
+    assert "rename the file back to polity@n3.ledger" in found(refused, "ledger")["advice"]
     assert advice in found(refused, "ledger")["advice"]
     # Do what it says.
     rename_ledger(n3, "db3", "n3")

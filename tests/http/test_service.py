@@ -16,7 +16,10 @@ from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 def test_one_node_says_that_it_holds_a_role(cluster):
     n1, n2, n3 = nodes = cluster(3, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
     wait_for(lambda: ask(n1, "/health")[0] == 200, 10, "the voter to start")
-    assert ask(n1, "/ready") == (503, {"ok": False, "error": "nobody has founded a polity here"})
+    assert ask(n1, "/ready") == (
+        503,
+        {"ok": False, "error": "no polity cluster has been bootstrapped on these nodes"},
+    )
     assert n1.polity("found", "--expect", "3", "--min-votes", "2").returncode == OK
     assert n1.polity("elect", "clé").returncode == OK
 

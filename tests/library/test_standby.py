@@ -254,7 +254,7 @@ def test_work_that_keeps_ending_pauses_longer_each_time(polities, role, kind, ca
 
     asyncio.run(main())
     assert (len(times), times[1] - times[0] >= 1, times[2] - times[1] >= 2) == (3, True, True)
-    assert ("SystemExit" if kind == "exit" else "give start and stop") in caplog.text
+    assert ("SystemExit" if kind == "exit" else "pass start and stop") in caplog.text
     assert problems(polities[2], role) == ["crashing"]
 
 
@@ -265,7 +265,7 @@ def test_a_stop_that_raises_ends_the_standby_and_keeps_the_role(polities, role, 
         stuck.standby.close()
     with pytest.raises(KeyError):
         stuck.standby.wait()
-    assert logged(caplog, "may still run", logging.CRITICAL).exc_info[0] is KeyError
+    assert logged(caplog, "may still be running", logging.CRITICAL).exc_info[0] is KeyError
     assert polities[1].query_role(role) == "n1"
     polities[1].run_recall_election(role).result()
     assert not polities[1].tenure(role).released

@@ -131,13 +131,13 @@ def test_each_phrase_is_in_use(all_texts):
 def test_each_way_out_of_the_library_rewords_its_error(call):
     with Polity() as polity, pytest.raises(PolityError) as caught:
         call(polity)
-    assert "give rpc_addr= or set SERF_RPC_ADDR" in caught.value.hint
+    assert "pass rpc_addr= or set SERF_RPC_ADDR" in caught.value.hint
 
 
 @pytest.mark.parametrize(
     ("arguments", "hint"),
     [
-        ({"max": 2, "slot": "1"}, "give either slot or max"),
+        ({"max": 2, "slot": "1"}, "pass either slot or max"),
         ({"check_s": 5, "grace_s": 6}, "make grace_s at least twice check_s"),
     ],
 )

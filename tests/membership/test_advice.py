@@ -25,14 +25,14 @@ def five(*others, silent="", failed=""):
 @pytest.mark.parametrize(
     ("found", "said", "not_said"),
     [
-        (five(silent="n5"), "n5: alive, but the voter does not answer", "remove"),
+        (five(silent="n5"), "n5: alive in Serf, but polity does not answer", "remove"),
         (five(failed="n4 n5"), "`polity voters remove`", "rescue"),
         (five(failed="n3 n4 n5"), "`polity voters rescue --help`", "remove"),
-        (five(("n5", 9), silent="n5"), "`polity voters sync` enrols the node again", "does not answer"),
-        (five(("n5", 9), silent="n5", failed="n3 n4"), "so many are lost that there is no quorum", "sync"),
-        (five(("n6", 6)), "n6: not enrolled", "copy"),
+        (five(("n5", 9), silent="n5"), "`polity voters sync` to add the node again", "does not answer"),
+        (five(("n5", 9), silent="n5", failed="n3 n4"), "too few voters remain for a quorum", "sync"),
+        (five(("n6", 6)), "n6: not on the voter list", "copy"),
         (five(("n6", 6), failed="n3 n4 n5"), "n3, n4, n5 do not answer. Start them again", "sync"),
-        (five(("n6", 1)), "n6: the ledger is a copy", "not enrolled"),
+        (five(("n6", 1)), "n6: the ledger is a copy", "not on the voter list"),
     ],
 )
 def test_the_advice_is_a_step_that_can_work(found, said, not_said):

@@ -24,7 +24,7 @@ def test_a_node_leaves_only_when_all_leases_are_over(tmp_path: Path, monkeypatch
         turn.enter(VoterIdentity(turn.me.voter, POLITY, 1, b""))
     ledger.give_lease(Renew(b"", POLITY, 1, "job", "n2", 1, 41))
     inventory = Inventory(POLITY, 1, (), (NODE,), ())
-    with pytest.raises(Unfit, match="may still be running on some node, for 41 s at most"):
+    with pytest.raises(Unfit, match="may still be running on some node; its lease expires in 41 s at most"):
         leave(ledger, NODE, inventory)
     assert (ledger.me().polity, len(list(tmp_path.glob("*dissolved*")))) == (POLITY, 0), "nothing was done"
     uptime_s += 41.0

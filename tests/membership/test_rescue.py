@@ -225,7 +225,7 @@ def test_missing_empty_and_foreign_ledgers_are_refused(tmp_path: Path) -> None:
         rescue.carry_out(path, "n1")
     made = Ledger.open(path, "n1")
     made.close()
-    with pytest.raises(Unfit, match="belongs to no polity"):
+    with pytest.raises(Unfit, match="does not belong to a cluster"):
         rescue.carry_out(path, "n1")
     with pytest.raises(LedgerError, match="belongs to the node 'n1'"):
         rescue.carry_out(path, "n2")
@@ -234,7 +234,7 @@ def test_missing_empty_and_foreign_ledgers_are_refused(tmp_path: Path) -> None:
 def test_the_only_voter_needs_no_rescue(five: Five) -> None:
     rescue.carry_out(five.path, "n1")
     before = rows(five.path)
-    with pytest.raises(Unfit, match="only voter already"):
+    with pytest.raises(Unfit, match="already the only voter"):
         rescue.carry_out(five.path, "n1")
     assert rows(five.path) == before
 
@@ -251,7 +251,7 @@ def test_additional_roles_must_have_valid_names_and_do_not_replace_known_ones(fi
 
 
 def test_with_several_ledgers_the_node_must_be_named(tmp_path: Path) -> None:
-    with pytest.raises(Unfit, match="no ledger of the namespace polity"):
+    with pytest.raises(Unfit, match="no ledger for the namespace polity"):
         rescue.find_ledger(str(tmp_path / "none"), "polity", None)
     long = "n" * 100 + "é" * 14
     for namespace, node in (("polity", long), ("polity-2", "n1")):

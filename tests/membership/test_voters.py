@@ -28,7 +28,7 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -
     wishes = [voters.wish_to_remove([name], first) for name in ("n1", "n2")]
     assert [voters.plan(wish, first).lacks for wish in wishes] == [0, 0]
     assert voters.carry_out(one, wishes[0], first, deadline=Deadline(20)).electorate.epoch == 3
-    with pytest.raises(Unfit, match="3 voters, of which 2 answer"):
+    with pytest.raises(Unfit, match="3 voters, of which 2 are reachable"):
         voters.carry_out(two, wishes[1], second, deadline=Deadline(20))
     assert {cluster.ledger(f"n{n}").me().epoch for n in (2, 3, 4)} == {3}
     # `may_block` overrides the refusal.
@@ -71,7 +71,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
     wish = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),))
-    with pytest.raises(OutcomeUnknown, match="not known whether the change was decided"):
+    with pytest.raises(OutcomeUnknown, match="not known whether the voter list was changed"):
         voters.carry_out(it, wish, found, deadline=Deadline(8))
 
 
@@ -82,7 +82,7 @@ def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
         voters.carry_out(it, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
-    assert "this command cannot take effect later" in caught.value.hint
+    assert "the request is not pending" in caught.value.hint
 
 
 def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
@@ -109,7 +109,7 @@ def test_a_voter_cannot_replace_another_one(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
-    with pytest.raises(BadInput, match="n2 is a voter already"):
+    with pytest.raises(BadInput, match="n2 is already a voter"):
         voters.wish_to_replace(it, "n3", "n2", found)
     wish = voters.wish_to_replace(it, "N3", "N4", found)  # as people may type them
     assert {e.node for e in voters.plan(wish, found).target.voters} == {"n1", "n2", "n4"}
@@ -151,5 +151,5 @@ def test_a_change_that_has_taken_effect_can_be_repeated(simulated) -> None:
         changed = voters.carry_out(it, wish, found, deadline=Deadline(30))
         assert {e.node for e in changed.electorate.voters} == {"n1", "n2", "n4"}
     assert voters.plan(voters.wish_to_remove(["n3"], found, ["n3"]), found).is_empty
-    with pytest.raises(BadInput, match="n9 is not enrolled"):
+    with pytest.raises(BadInput, match="n9 is not on the voter list"):
         voters.wish_to_replace(it, "n9", "n4", found)

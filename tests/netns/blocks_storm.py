@@ -113,7 +113,7 @@ class BlocksStorm:
     @contextmanager
     def _transfer(self, victim):
         target = "n2" if _node_of(victim.worker) == "n1" else "n1"
-        wait_for(lambda: self._try_transfer(target), _LIMIT_S, f"Serf to show {target} alive")
+        wait_for(lambda: self._try_transfer(target), _LIMIT_S, f"Serf to show {target} as alive")
         yield
 
     def _try_transfer(self, target):
@@ -122,7 +122,7 @@ class BlocksStorm:
             with self._polity() as polity:
                 polity.run_transfer(ROLE, target, wait=True).result()
         except BadInput as error:
-            if f"Serf does not show {target} alive" not in str(error):
+            if f"Serf does not show {target} as alive" not in str(error):
                 raise
             self._cluster.wait_converged(timeout_s=_LIMIT_S)
             return False

@@ -150,7 +150,7 @@ def test_a_sandbox_keeps_working_but_a_failure_sends_no_token(monkeypatch):
     code = errno.EAFNOSUPPORT
     assert gets_token(0)
     code = errno.EMFILE
-    with pytest.raises(SerfUnreachable, match="cannot tell who listens"):
+    with pytest.raises(SerfUnreachable, match="cannot determine which user is listening"):
         gets_token(0)
 
 

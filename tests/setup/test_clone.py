@@ -119,7 +119,7 @@ def test_a_new_node_needs_a_name_and_an_address_of_its_own(join, hardware, tmp_p
 
 def test_a_copy_that_has_kept_its_host_name_does_not_take_another_address_unasked(join, hardware):
     hardware(**NEW_CARD)
-    with pytest.raises(Unfit, match="may be a copy of db3: it has other network cards") as refusal:
+    with pytest.raises(Unfit, match="may be a copy of db3: it has different network interfaces") as refusal:
         join()
     assert "--new-node --name NAME`" in refusal.value.hint
 

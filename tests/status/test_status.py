@@ -59,7 +59,9 @@ def test_two_polities_are_named_also_without_a_quorum(cluster):
     cluster.found_another("n4")
     cluster.kill("n2", "n3")
     cluster.before("holders", cluster.kill, "n4")
-    assert status.Status(cluster.settings("n1")).read().data["error"].startswith("two polities meet")
+    assert (
+        status.Status(cluster.settings("n1")).read().data["error"].startswith("two separate polity clusters")
+    )
 
 
 @pytest.mark.parametrize(("takes_s", "pause_s"), [(0.001, 2), (0.01, 10), (0.1, 14), (0.5, 50)])

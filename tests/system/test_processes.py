@@ -17,8 +17,8 @@ _EXIT = {"x86_64": 60}.get(os.uname().machine, 93)
 @pytest.mark.parametrize(
     ("first_line", "advice"),
     [
-        ("#!/bin/sh\r\n", "it has the line ends of Windows: sed -i 's/\\r$//' job"),
-        ("#! /none/python3 -u\n", "it is a script for /none/python3, which is not there: see its #! line"),
+        ("#!/bin/sh\r\n", "the script has Windows line endings; convert them with: sed -i 's/\\r$//' job"),
+        ("#! /none/python3 -u\n", "the interpreter /none/python3 was not found; check the script's #! line"),
         ("#!/bin/sh\n", None),
         ("#!\t/bin/sh -e\r\n", None),  # for the shell to judge
         ("echo\r\n", None),
@@ -42,8 +42,8 @@ def test_a_script_whose_interpreter_is_missing_is_found_before_a_role_is_won(
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        ("run backup", "leave out the quotes"),
-        ("HOME=/ ls", "leave out"),
+        ("run backup", "remove the quotes"),
+        ("HOME=/ ls", "remove the quotes"),
         ("A=1", "env NAME=VALUE"),
         ("lss", "PATH"),
     ],

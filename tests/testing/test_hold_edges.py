@@ -102,7 +102,7 @@ def test_no_thread_waits_for_its_own_hold(polity, way):
                 stack.enter_context(wrapped(outer) if way == "wrapper" else outer)
             inner.acquire()
 
-    with pytest.raises(Busy, match="this thread holds job already"):
+    with pytest.raises(Busy, match="this thread already holds job"):
         in_thread(nest)
 
 

@@ -16,5 +16,5 @@ def test_a_node_that_wins_a_seat_at_once_has_no_news_of_a_wait(simulated, caplog
     client = simulated(3).client("n1")
     run = ServiceRun(Mock(job=job, client=client, load_settings=None), Reporter(client, job), Mock())
     with closing(run.acquire(Stop()).lock):
-        assert "the quorum may be lost" in caplog.text
+        assert "may lose its quorum" in caplog.text
         assert run.news == ""

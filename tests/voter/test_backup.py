@@ -93,7 +93,7 @@ def test_without_a_copy_the_voter_is_not_replaced(path):
 def test_a_voter_that_has_changed_its_polity_is_not_replaced(path):
     ledger = founded(path)
     before = ledger.me()
-    with refused("has entered another polity meanwhile"):
+    with refused("has joined a different cluster"):
         replace_voter(ledger, f"{path}.backup", polity=b"polity-2")
     assert ledger.me() == before
     assert not Path(f"{path}.backup").exists()

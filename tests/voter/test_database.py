@@ -393,7 +393,7 @@ def test_a_lock_of_this_process_is_not_blamed_on_another_process(path):
         contextlib.closing(open_ledger(path)) as slow,
         contextlib.closing(open_ledger(path, busy_timeout_s=0.05)) as ledger,
     ):
-        with slow.transaction("leader"), refused("an earlier write of this process"):
+        with slow.transaction("leader"), refused("an earlier write by this process"):
             promise(ledger, "leader", 1)
         assert promise(ledger, "leader", 1).promised == ballot(1)
 

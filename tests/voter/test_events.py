@@ -77,7 +77,7 @@ def test_a_reply_that_serf_does_not_take_is_logged_unless_it_is_only_late(ledger
     with pytest.raises(SerfUnreachable):  # the caller connects again
         refuse(SerfUnreachable("gone"))
     assert (caplog.messages, voter.answered) == (
-        ["serf refused an answer: response exceeds limit", "no answer"],
+        ["the Serf agent rejected a reply: response exceeds limit", "no answer"],
         0,
     )
 

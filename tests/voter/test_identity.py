@@ -22,7 +22,7 @@ def db3(tmp_path, hardware):
 
 
 @pytest.mark.parametrize(
-    ("change", "words"), [(NEW_ID, "another machine id"), (NEW_CARD, "other network cards")]
+    ("change", "words"), [(NEW_ID, "a different machine ID"), (NEW_CARD, "different network interfaces")]
 )
 def test_another_host_name_and_one_more_mark_make_a_copy_until_it_is_claimed(db3, hardware, change, words):
     hardware(host="db4", **change)

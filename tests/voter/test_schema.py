@@ -181,7 +181,7 @@ def test_a_log_without_its_ledger_is_refused(path, how):
         os.unlink(path)
     else:
         os.truncate(path, 0)
-    with refused("its log is there"):
+    with refused("its write-ahead log still exists"):
         Ledger.open(path, NODE)
     assert Path(f"{path}-wal").read_bytes() == log
     for name in os.listdir(os.path.dirname(path)):
@@ -207,7 +207,7 @@ def test_a_ledger_of_a_newer_schema_is_refused(path):
     with contextlib.closing(sqlite3.connect(path)) as db:
         db.execute(f"PRAGMA user_version={SCHEMA_VERSION + 1}")
     before = Path(path).read_bytes()
-    with refused(f"is of schema {SCHEMA_VERSION + 1}; this polity knows {SCHEMA_VERSION} at most"):
+    with refused(f"has schema version {SCHEMA_VERSION + 1}, .* supports only up to {SCHEMA_VERSION}"):
         Ledger.open(path, NODE)
     assert Path(path).read_bytes() == before
 
@@ -586,9 +586,9 @@ def named(name, kind=sqlite3.OperationalError):
         (named("SQLITE_CANTOPEN"), "cannot be opened for writing"),
         (PermissionError(13, "Permission denied"), "cannot be opened for writing"),
         (named("SQLITE_BUSY_RECOVERY"), "locked by another process"),
-        (named("SQLITE_IOERR_READ"), "fails: message of SQLite"),
-        (named("SQLITE_PROTOCOL"), "fails: message of SQLite"),
-        (sqlite3.ProgrammingError("misuse"), "fails: misuse"),
+        (named("SQLITE_IOERR_READ"), "cannot be accessed: message of SQLite"),
+        (named("SQLITE_PROTOCOL"), "cannot be accessed: message of SQLite"),
+        (sqlite3.ProgrammingError("misuse"), "cannot be accessed: misuse"),
     ],
 )
 def test_every_error_names_the_ledger_the_fault_and_a_remedy(error, text):

@@ -83,19 +83,19 @@ def test_a_small_record_is_one_page_and_no_record_none() -> None:
 @pytest.mark.parametrize(
     ("record", "why"),
     [
-        (Electorate(ID, 1, (roll(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 voters"),
-        (Electorate(ID, 1, (roll(0),)), "1 to 255 voters"),
-        (Electorate(ID, 1, (VoterSet(roll(3).voters[::-1], SIMPLE),)), "in order"),
-        (Electorate(ID, 1, (VoterSet(roll(3).voters + roll(3).voters, SIMPLE),)), "each once"),
+        (Electorate(ID, 1, (roll(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 distinct voters"),
+        (Electorate(ID, 1, (roll(0),)), "1 to 255 distinct voters"),
+        (Electorate(ID, 1, (VoterSet(roll(3).voters[::-1], SIMPLE),)), "in sorted order"),
+        (Electorate(ID, 1, (VoterSet(roll(3).voters + roll(3).voters, SIMPLE),)), "distinct"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(300_000, 1)),)), "unsafe"),
-        (Electorate(ID, 1, (roll(2),)), "never give"),
+        (Electorate(ID, 1, (roll(2),)), "votes, but there are only"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(500_000, 300)),)), "0 to 255"),
         (Electorate(ID, 1, (roll(5, rule=QuorumRule(1_000_001, 3)),)), "0 to 1000000"),
         (Electorate(ID, 1, (roll(3, names=43),)), "1 to 128 bytes"),
         (Electorate(ID, 1, (VoterSet((Enrolled(ID, ""),), QuorumRule(500_000, 1)),)), "1 to 128 bytes"),
-        (Electorate(ID, 0, (roll(3),)), "begin with 1"),
-        (Electorate(ID, 2, (roll(3),)), "only even ones are joint"),
-        (Electorate(ID, 3, (roll(3), roll(4))), "only even ones are joint"),
+        (Electorate(ID, 0, (roll(3),)), "invalid version number"),
+        (Electorate(ID, 2, (roll(3),)), "invalid version number"),
+        (Electorate(ID, 3, (roll(3), roll(4))), "invalid version number"),
         (Electorate(ID, EPOCH + 1, (roll(3),)), "number"),
         (Electorate(b"", 1, (roll(3),)), "8 bytes"),
         (Electorate(ID, 1, ()), "array"),
@@ -122,7 +122,7 @@ def test_a_record_has_one_encoding_only() -> None:
     longer = data[:1] + b"\xcc\x01" + data[2:]  # the version as an uint8 instead of a fixint
     assert msgpack.unpackb(longer) == msgpack.unpackb(data)
     for other in (longer, data + b"\n"):
-        with pytest.raises(codec.Garbled, match="one encoding"):
+        with pytest.raises(codec.Garbled, match="canonical encoding"):
             electorate_codec.decode_record(other)
 
 

@@ -50,7 +50,7 @@ def test_a_future_version_is_reported_as_such() -> None:
         for decoder in (codec.decode_message, codec.decode_reply):
             with pytest.raises(codec.FutureVersion, match=f"version {fields[0]}"):
                 decoder(packed(*fields))
-    with pytest.raises(codec.FutureVersion, match="record of version 2"):
+    with pytest.raises(codec.FutureVersion, match="voter list of version 2"):
         electorate_codec.decode_record(packed(2, "of another shape"))
 
 

@@ -138,7 +138,7 @@ def _drop_abandoned(
     now_s = monotonic()
     abandoned = [request for request in requests if request.is_abandoned(now_s)]
     if abandoned:
-        logger.debug("dropping %d questions that have waited for over %g s", len(abandoned), HUNG_S)
+        logger.debug("dropping %d requests that were queued for over %g s", len(abandoned), HUNG_S)
         call_in_loop(loop, _deliver, abandoned, [None] * len(abandoned))
     return [request for request in requests if not request.is_abandoned(now_s)]
 

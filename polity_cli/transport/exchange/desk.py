@@ -49,6 +49,6 @@ class TopicDispatcher:
 
 def _answer_in_time(topic: Topic, body: Body, until_s: float) -> bytes:
     if monotonic() > until_s:
-        logger.debug("dropping a question about %s, because its asker has given up", body["topic"])
+        logger.debug("dropping a %s request, because the sender has timed out", body["topic"])
         return b""
     return encode(topic.answer(body))

@@ -127,7 +127,8 @@ class Directory:
                 may_be_saved = "exceeds limit" in reason  # another client has just added a tag
         self._refusals += 1
         logger.warning(
-            "other agents cannot find this agent, because Serf refuses its tag %s: %s",
+            "other nodes cannot connect directly to this `polity agent`, because Serf rejected the tag %s: "
+            "%s",
             name,
             reason,
             extra=occurrence(self._refusals),

@@ -94,7 +94,7 @@ class PortLimit:
         if len(self._tasks) >= self._max_clients:
             clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.use)
             for client in clients[: max(1, int(_EVICTED_SHARE * len(clients)))]:
-                self._evict(client, f"the agent has room for {self._max_clients}")
+                self._evict(client, f"the limit of {self._max_clients} is reached")
         task = asyncio.current_task()
         assert task is not None
         permits = self._permits.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_ITERATION))
@@ -121,7 +121,7 @@ class PortLimit:
     def _evict(self, client: PortClient, reason: str) -> None:
         self._tasks.pop(client).cancel()
         logger.warning(
-            "closing one of the %s, because %s; %s takes the most",
+            "closing one of the %s, because %s; the heaviest client is %s",
             self._name,
             reason,
             ", ".join(client.origin),

@@ -37,7 +37,7 @@ def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket
                 reason = reason or f"{error.strerror}"
     raise Unfit(
         f"cannot listen at {candidates[0]}: {reason}",
-        hint="set `listen` in the table [direct] to an address of this machine",
+        hint="set `listen` under [direct] in the configuration file to an address of this machine",
     )
 
 

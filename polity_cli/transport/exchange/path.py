@@ -77,7 +77,7 @@ class Path:
             return ""
         info = read_tcp_info(self._socket)
         if info is None:
-            return "TCP does not tell its state"
+            return "the TCP state is unavailable"
         if info.state == _SYN_SENT:
             return "its port does not answer" if monotonic() > self._opened_s + self.usual_s else ""
         self._record(info)

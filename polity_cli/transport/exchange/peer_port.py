@@ -101,7 +101,8 @@ class PeerPort:
         except Unfit as error:
             self._failures += 1
             logger.warning(
-                "%s; trying again, and until then other agents reach this one by Serf. If this lasts, %s",
+                "%s; trying again. Meanwhile, other nodes reach this one through Serf. If the error "
+                "persists, %s",
                 error,
                 error.hint,
                 extra=occurrence(self._failures),

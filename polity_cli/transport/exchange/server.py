@@ -187,13 +187,16 @@ class Exchange:
         except (OSError, Unfit) as error:
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
             logger.warning(
-                "no direct connections to other voters, so messages travel by Serf: %s%s", error, hint
+                "direct connections to other voters are unavailable, so messages are sent through Serf: %s%s",
+                error,
+                hint,
             )
         except Exception as error:
             if shortage(error):
                 raise
             logger.exception(
-                "messages to other voters travel by Serf until this agent is restarted, because of a bug"
+                "direct connections failed because of a bug; messages are sent through Serf until `polity "
+                "agent` is restarted"
             )
         finally:
             self._voter.stop()
@@ -229,7 +232,10 @@ class Exchange:
         while True:
             await self._key_removed.wait()
             self._key_removed.clear()
-            logger.info("Serf has given up a key, so the direct port gets a new token")
+            logger.info(
+                "the Serf encryption keys may have changed, so the access token for direct "
+                "connections is being replaced"
+            )
             old_token, old_serving = token, serving
             token = secrets.token_urlsafe(SECRET_BYTES)
             serving = self._tasks.create_task(serve(listen_shared(token), token))

@@ -42,7 +42,7 @@ class ReplyTimer:
 
     def fault(self) -> str:
         """Return why the voter counts as hanging, or ""."""
-        return f"it has answered nothing for {self.lasted_s:.0f} s" if self.lasted_s >= HUNG_S else ""
+        return f"it has not responded for {self.lasted_s:.0f} s" if self.lasted_s >= HUNG_S else ""
 
     def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
         """Start to wait for an answer. Call the result once: with the answer, or with None if it is lost."""
@@ -110,7 +110,7 @@ class Notices:
     def _has_fault(self, node: str) -> bool:
         fault = self._fault_of(node)
         if fault:
-            logger.debug("not relying on a direct answer of %s: %s", node, fault)
+            logger.debug("not waiting for a direct reply from %s: %s", node, fault)
         return bool(fault)
 
     def _schedule(self) -> None:

@@ -166,7 +166,9 @@ def test_a_run_first_takes_the_idle_seat_of_its_node(wait):
 def test_a_run_says_once_that_others_use_more_seats_or_that_reboots_may_cost_the_quorum():
     said = play([*(waiter(1 + n, n, 30) for n in range(3)), waiter(5, 3, 1, 2)]).environment.said
     assert ["2 of 5 voters may fail" in line for line in said["run 1 on n0"]] == [True]
-    assert sum(f"n2 holds {ROLE}#3, so somebody allows more" in line for line in said["run 4 on n3"]) == 1
+    assert (
+        sum(f"n2 holds {ROLE}#3, so another process allows more" in line for line in said["run 4 on n3"]) == 1
+    )
     assert not any("may fail" in line for line in said["run 4 on n3"])
 
 

@@ -99,7 +99,7 @@ def test_a_host_with_many_connections_loses_its_own_unused_ones(endpoint, socket
     many = [peer_with_token(sockets, endpoint, OTHER_HOST) for _ in range(20)]
     wait_for(lambda: count_open(many) == 6, 20, "the excess to be closed")
     assert all(map(is_answered, [unused, used, peer_with_token(sockets, endpoint)]))
-    assert f"has room for 8; {OTHER_HOST} takes the most" in caplog.text
+    assert f"the limit of 8 is reached; the heaviest client is {OTHER_HOST}" in caplog.text
 
 
 @pytest.mark.parametrize("is_local", [False, True], ids=["direct port", "local socket"])

@@ -41,7 +41,7 @@ def test_a_bug_leaves_the_voters_to_serf_and_is_logged(fast, tmp_path, monkeypat
         with pytest.raises(ConnectionRefusedError):
             AgentLink(str(tmp_path / "n1" / "socket"))
     assert logged_bugs(caplog) == [ZeroDivisionError]
-    assert "travel by Serf until this agent is restarted" in caplog.text
+    assert "sent through Serf until `polity agent` is restarted" in caplog.text
 
 
 @pytest.mark.parametrize("message", [b"hello", MANY], ids=["on the loop", "in a thread"])
@@ -374,7 +374,7 @@ def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch, c
         listen_on=("127.0.0.1", 7374),
     )
     exchange.run()
-    assert "messages travel by Serf" in caplog.text
+    assert "messages are sent through Serf" in caplog.text
     assert "install the package openssl" in caplog.text
     exchange.stop()  # the agent calls this in any case
 
