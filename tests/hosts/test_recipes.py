@@ -47,28 +47,28 @@ def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     set_up(site)
     first = wait_for_voters(site, "db1", "db2", "db3")
 
-    (rotate,) = recipe("Another key for Serf")
+    (rotate,) = recipe("Rotating the encryption key")
     (before,) = json.loads(db1.read("/var/lib/serf/keyring"))
     follow(site, rotate)
     (key,) = json.loads(db3.read("/var/lib/serf/keyring"))
     assert key != before
     assert db1.do("serf keys -list").count("[3/3]") == 1
 
-    (move,) = recipe("Another address")
+    (move,) = recipe("Changing the IP address")
     db3.do("ip address add 10.0.0.13/24 dev eth0")
     follow(site, move)
     wait_until_together(site)
     assert "10.0.0.13:7946" in db1.do("serf members")
     assert wait_for_voters(site, "db1", "db2", "db3") == first
 
-    ((join,),) = recipe("Another disk")
+    ((join,),) = recipe("Replacing the system disk")
     db3.do("systemctl stop polity serf; mv /var/lib/serf/keyring /run/key")
     db3.do("rm -rf /var/lib/polity /var/lib/serf /etc/serf/*")
     db3.do(f"{join[1]} </run/key")
     second = wait_for_voters(site, "db1", "db2", "db3")
     assert [name for name in first if first[name] != second[name]] == ["db3"]
 
-    (rename,) = recipe("Another name")
+    (rename,) = recipe("Renaming a node")
     follow(site, rename)
     wait_for_voters(site, "db1", "db2", "db6")
 
