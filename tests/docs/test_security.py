@@ -5,19 +5,19 @@ import re
 from tests.docs.command_lines import ROOT
 
 TESTS = {
-    "a member of the gossip": [
+    "A member of the Serf cluster": [
         "cluster/test_voter_processes.py::test_valid_messages_of_other_polities_and_epochs_change_nothing",
         "client/test_records.py::test_a_new_node_enters_the_polity_that_it_has_asked",
     ],
-    "a user of Serf's RPC": [
+    "A user with access to Serf's RPC port": [
         "transport/test_access.py::test_the_token_is_enough_to_ask_and_to_subscribe",
         "cluster/test_other_users.py::test_the_end_of_another_users_block_is_recorded",
     ],
-    "a user who names a role": [
+    "A user who chooses a role name": [
         "docs/test_names_in_commands.py::test_samples_pages_and_help_texts_quote_names",
         "docs/test_names_in_commands.py::test_hints_quote_names",
     ],
-    "a local user without the `rpc_auth` key": [
+    "A local user without the RPC token": [
         "cluster/test_serf_client.py::test_every_command_requires_the_token",
         "serf/test_listener.py::test_another_user_gets_no_token",
         "setup/test_files.py::test_a_file_that_receives_a_secret_is_closed_to_others",
@@ -26,29 +26,29 @@ TESTS = {
         "transport/exchange/test_listener.py::test_only_its_own_user_reaches_the_agent",
         "voter/test_permissions.py::test_a_new_ledger_is_private_from_the_start",
     ],
-    "a group that may write the ledger": [
+    "A group with write access to the ledger": [
         "voter/test_permissions.py::test_only_those_who_may_write_a_ledger_may_open_it",
     ],
-    "the hook": [
+    "The [hook]": [
         "test_hook.py::test_the_answer_is_the_only_output_and_is_in_the_ledger",
         "test_hook.py::test_an_invalid_message_is_logged_but_neither_answered_nor_recorded",
     ],
-    "the commands of `only_if` and `exec`": [
+    "The `only_if` and `exec` commands": [
         "hosts/test_hardening.py::test_the_unit_is_confined_and_commands_and_other_users_still_work",
     ],
-    "a client of [HTTP]": [
+    "An [HTTP client]": [
         "http/test_server.py::test_responses",
         "http/test_server.py::test_a_flood_gets_a_third_of_the_time",
     ],
-    "a foreign web site": [
+    "A third-party website": [
         "http/test_hosts.py::test_a_browser_gets_nothing_under_a_foreign_name",
         "http/test_hosts.py::test_checks_and_prometheus_may_use_any_name",
     ],
-    "a host that reaches the direct port": [
+    "A host that can reach port 7374": [
         "transport/exchange/test_server.py::test_an_unauthenticated_peer_gets_no_data",
         "transport/exchange/test_limits.py::test_silent_peers_neither_keep_an_agent_out_nor_displace_it",
     ],
-    "a node that [a new key]": [
+    "A node that was locked out by a key rotation": [
         "transport/test_tokens.py::test_an_old_token_loses_its_connection_and_a_healthy_peer_keeps_its_own",
         "cluster/test_agent_guards.py::test_a_short_lease_outlasts_a_new_key_and_a_reload",
     ],
