@@ -72,6 +72,10 @@ nav:
       - reference/locks.md
       - reference/failover.md
       - reference/samples.md
+      - reference/cluster.md
+      - reference/maintenance.md
+      - reference/status.md
+      - reference/notifications.md
       - reference/serf-rpc.md
       - reference/compatibility.md
       - changelog.md

@@ -9,7 +9,7 @@ To add a kind:
 3. If it is only another phase of an outage that has a kind already, add it to `notify/subjects.py`.
    If it is an error of a role that only one node's report shows, add it to `_ERRORS_OF_ONE_NODE` in
    `notify/tracker.py`. Otherwise that node's silence causes an all-clear.
-4. List it in docs/operations/status.md, and give it a section in docs/operations/troubleshooting.md.
+4. List it in docs/reference/status.md, and give it a section in docs/operations/troubleshooting.md.
 
 The page, the metrics, `polity doctor` and the notifications then show it too.
 """

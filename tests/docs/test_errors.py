@@ -25,8 +25,9 @@ def _texts() -> str:
 
 
 def test_messages_on_the_page_are_those_of_the_program() -> None:
-    page = (ROOT / "docs/operations/troubleshooting.md").read_text(encoding="utf-8").partition("## No, or")[2]
-    quoted = [text for cell in _ROW.findall(page) for text in re.findall(r"`([^`]+)`", cell)]
+    page = (ROOT / "docs/operations/troubleshooting.md").read_text(encoding="utf-8")
+    section = page.partition("\n## Error messages\n")[2]
+    quoted = [text for cell in _ROW.findall(section) for text in re.findall(r"`([^`]+)`", cell)]
     assert len(quoted) > 15
     texts = _texts()
     assert [text for text in quoted if text not in texts and text not in _FROM_SERF] == []

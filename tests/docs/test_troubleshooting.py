@@ -62,5 +62,5 @@ def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
 
 def test_the_page_on_status_links_each_kind():
     assert set(ProblemKind) <= set(
-        re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/operations/status.md").read_text())
+        re.findall(r"troubleshooting.md#(\w+)", (ROOT / "docs/reference/status.md").read_text())
     )
