@@ -1,7 +1,7 @@
-"""Run a job or a service on one node of a Serf cluster.
+"""Leader election, jobs and highly available services for Serf clusters.
 
-The library consists of the names in `__all__`. Each name is imported on first use, because `polity-hook`
-imports this package for every query and does not need the library.
+The public API consists of the names in `__all__`; start with `Polity`. Each name is imported on first use,
+because `polity-hook` imports this package for every query and does not need the library.
 """
 
 from importlib import import_module

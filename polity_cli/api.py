@@ -1,6 +1,7 @@
-"""The library: a `Polity` holds roles, and runs elections, recalls and queries.
+"""Defines `Polity`, the entry point of the Python library.
 
-`docs/guides/library.md` describes it. Names such as `run_election` come from the Go package that it replaces.
+`docs/guides/library.md` is the guide. Method names such as `run_election` come from the Go package that
+polity replaces.
 """
 
 import os
@@ -63,17 +64,32 @@ from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 @rewords_errors
 @checks_types
 class Polity:
-    """Access to the polity of a Serf cluster from one of its nodes. Threads may share it.
+    """A client for leader election and distributed locks on a Serf cluster. It is thread-safe.
 
-    `Polity()` connects when it is first used, and again when Serf or the agent restarts. Settings that are
-    not given come from the environment and the configuration file, as for the commands. It leaves voting to
-    the node's agent or hook; for a program that is its node's voter, see `connect`.
+    `Polity()` connects on first use, and reconnects when the Serf agent or `polity agent` restarts. Settings
+    that you omit come from the environment and the configuration file. It does not vote; use `connect` if
+    your program is the voter of its node.
 
-    `quorum_func` maps the number of voters to the number of votes that this object's elections need. The
-    function can raise the electorate's quorum, but not lower it.
+    Any method that contacts the cluster can raise `NoQuorum`, `SerfError` or `Unfit`. A method that changes
+    something can also raise `OutcomeUnknown`. Invalid arguments raise `BadInput`.
 
-    `Polity(serf)` uses a connected `SerfClient` of the caller's. With `events`, which is what the client's
-    `stream` returns, it also votes. Stop `events` before `close`, so that the voting thread ends at once.
+    Example:
+        ```python
+        with Polity() as polity:
+            tenure = polity.run_election("primary").result()
+            print(tenure.holder, tenure.term)
+        ```
+
+    Args:
+        serf: An existing connection to use instead of opening one.
+        events: The result of `serf.stream`. With it, this object also votes. Stop the stream before `close`,
+            so that the voting thread exits immediately.
+        rpc_addr: The RPC address of the local Serf agent.
+        rpc_auth_file: A file that contains Serf's RPC token.
+        namespace: Separates independent polity clusters that share one Serf cluster.
+        state_dir: The directory of this node's ledger.
+        quorum_func: Maps the number of voters to the votes that this object's elections need. It can raise
+            the cluster's quorum, but not lower it.
     """
 
     _open_backend: ClassVar[Callable[..., Backend]] = Backend.open
@@ -120,10 +136,13 @@ class Polity:
         quorum_func: Callable[[int], int] | None = None,
         vote: bool = True,
     ) -> Self:
-        """Like `Polity()`, but connect at once, and vote for this node until `close` unless `vote` is False.
+        """Connect immediately, and return a `Polity` that votes for this node until it is closed.
 
-        A thread answers the other nodes from the ledger in `state_dir`. If an error stops that thread, the
-        error is logged, and elections continue without this vote.
+        A background thread answers other nodes from the ledger in `state_dir`. If the thread fails, the error
+        is logged and elections continue without this vote. The other arguments are those of `Polity`.
+
+        Args:
+            vote: Pass False to connect without voting.
         """
         place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
         backend = cls._open_backend(place, None)
@@ -153,11 +172,13 @@ class Polity:
         self.close()
 
     def close(self) -> None:
-        """Abort all operations, end all watches and stop voting. A client of the caller's stays open.
+        """Abort all operations, close all watches and stop voting. Your own `SerfClient` stays open.
 
-        This takes some seconds if the Serf agent is busy, because the voter waits for a safe moment to
-        disconnect. Otherwise the Serf agent could crash. Open holds are told of a loss, and give their roles
-        back when their blocks end. Standbys are closed first, and get 10 s to stop their work.
+        Standbys are closed first, and get 10 seconds to stop. Open holds are notified that they have lost
+        their role, and release it when their `with` block exits.
+
+        If the Serf agent is busy, this takes a few seconds, because disconnecting at the wrong moment can
+        crash it.
         """
         close_all(self._standbys)
         self._closed.set()
@@ -182,7 +203,7 @@ class Polity:
     @property
     @library_words()
     def serf(self) -> SerfClient:
-        """The connection to Serf. Unless it is the caller's, it is a new one once Serf has restarted."""
+        """The connection to Serf. It is replaced when Serf restarts, unless you passed it in."""
         return self._client.serf()
 
     @serf.setter
@@ -212,15 +233,32 @@ class Polity:
         kill: bool = False,
         service: bool = False,
     ) -> Hold:
-        """Hold `role` for a `with` or `async with` block, which excludes its other blocks and runs.
+        """Return a distributed lock on `role`, for use in a `with` or `async with` statement.
 
-        `wait` is True to stand by without a limit, False not to, or the longest wait in seconds, which
-        ends at most a second late, even in mid-election. False takes as long as one election.
+        The lock excludes all other holds and `polity run` commands for the role, on every node.
 
-        `max` lets that many work at once. `slot`, `reason`, `lease_s`, `check_s`, `grace_s`, `kill_grace_s`
-        and `take_over` are the options of `polity run`. With `kill`, the kernel kills this process if the
-        block still runs `kill_grace_s` after a loss. With `service`, `polity status` reports the role while
-        nobody holds it, and a drain waits for another waiter. Raises BadInput.
+        Example:
+            ```python
+            with polity.hold("importer") as held:
+                while held.wait(1):
+                    import_next_batch(held.term)
+            ```
+
+        Args:
+            role: The name of the role.
+            wait: True to wait indefinitely, False to try one election, or a timeout in seconds. A timeout
+                expires at most a second late, even during an election.
+            max: How many holders may run at the same time.
+            slot: An occasion, such as a date, for which the block runs only once.
+            reason: A comment for the role's log.
+            lease_s: How long other nodes wait for an unresponsive holder, like `polity run --lease`.
+            check_s: The interval at which the role is confirmed, like `--check`.
+            grace_s: How long the hold stays valid without a confirmation, like `--grace`.
+            kill_grace_s: How long the block may take to stop after losing the role, like `--kill-grace`.
+            take_over: Whether to replace a holder whose lease has expired.
+            kill: Have the kernel kill this process if the block is still running after `kill_grace_s`.
+            service: Treat the role as a service: `polity status` reports it as down while it has no holder,
+                and a drain waits for a standby.
         """
         if wait is not True and (wait is None or not wait >= 0):
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
@@ -258,18 +296,26 @@ class Polity:
         take_over: bool = True,
         kill: bool = False,
     ) -> Standby:
-        """Stand by for `role` in the background from now on, and work whenever this process has won it.
+        """Wait for `role` in the background, and run a service whenever this process holds it.
 
-        Give either `work` or both `start` and `stop`:
+        Pass either `work`, or both `start` and `stop`. If any of them is a coroutine function, they all run
+        in the caller's event loop. The other arguments are those of `hold`.
 
-        - `work(held)` runs for as long as the role is held. A plain function runs in a thread, and must
-          return once `held.wait` or `held.valid` is False. A coroutine function is cancelled then.
-        - `start()` begins work that goes on in the background; it gets `held` if it requires an argument.
-          `stop()` ends that work, and must not return before the work has ended.
+        Example:
+            ```python
+            with polity.standby("scheduler", start=scheduler.resume, stop=scheduler.pause):
+                serve_requests()
+            ```
 
-        If one of these is a coroutine function, all run in the caller's event loop. The role counts as a
-        service. The other arguments are those of `hold`, and `Standby` says what happens after failures.
-        This returns at once, also while Serf is down. Raises BadInput.
+        Args:
+            role: The name of the role. `polity status` lists it as a service.
+            work: Called with a `Held`, and runs while the role is held. A plain function runs in a thread and
+                must return when `held.wait` or `held.valid` is False. A coroutine is cancelled instead.
+            start: Starts the service in the background. It receives a `Held` if it requires an argument.
+            stop: Stops the service, and must not return until it has stopped.
+
+        Returns:
+            The `Standby`. The call returns immediately, even while Serf is down.
         """
         hold = partial(
             self.hold,
@@ -298,20 +344,34 @@ class Polity:
         reason: str = "",
         take_over: bool = False,
     ) -> Election:
-        """Stand for `role` with this node as candidate. Succeeds too if this node holds the role already.
+        """Start a leader election for `role`, with this node as the candidate.
 
-        The node is elected, not the process: this succeeds for every process of the holding node.
+        The node is elected, not the process, so the election succeeds in every process on the node that holds
+        the role.
 
-        With `wait`, retry until the time limit if too few voters are alive. A `slot` has 1 to 32 characters.
-        The election is won only if the slot comes after all earlier slots of the role; otherwise `result()`
-        raises SlotTaken. Digits in slots are compared as numbers. If this node holds the role already, check
-        the tenure's `slot`. The `reason` has up to 100 bytes and appears in `query_log`.
+        Example:
+            ```python
+            try:
+                polity.run_election("primary").result()
+            except LostElection as lost:
+                print(f"the leader is {lost.holder}")
+            ```
 
-        With `take_over`, replace a holder that has been gone from Serf for 5 seconds and whose agent does not
-        answer, unless a lease, pin, pause or drain protects it. That holder may only be partitioned, so use
-        `hold` for work that must never overlap. Raises BadInput if `slot` is given too.
+        Args:
+            role: The name of the role.
+            timeout_s: The time limit. The default is 15 seconds, or 30 with `take_over`.
+            wait: Retry until the time limit if too few voters are alive.
+            slot: An occasion such as a date, of 1 to 32 characters. It must sort after all slots that the
+                role has used; digits compare as numbers. If this node already holds the role, check the
+                result's `slot`.
+            reason: A comment of up to 100 bytes, which appears in `query_log`.
+            take_over: Replace a holder that has been gone from Serf for 5 seconds and whose agent does not
+                answer, unless a lease, pin, pause or drain protects it. That holder may only be partitioned,
+                so use `hold` for tasks that must never overlap. Cannot be combined with `slot`.
 
-        The default `timeout_s` is 15, or 30 with `take_over`.
+        Returns:
+            A future for the tenure. It raises `LostElection` if another node holds the role, and `SlotTaken`
+            if the slot has been used.
         """
         if timeout_s is None:
             timeout_s = TAKE_OVER_TIMEOUT_S if take_over else DEFAULT_TIMEOUT_S
@@ -337,9 +397,15 @@ class Polity:
         wait: bool = False,
         reason: str = "",
     ) -> Election:
-        """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
+        """Remove the current holder of `role`. `timeout_s`, `wait` and `reason` are as in `run_election`.
 
-        Raises RoleUnfilled if the role is vacant already, and Pinned if it is pinned.
+        Args:
+            holder: Recall only if this node holds the role.
+            term: Recall only if this is the current term.
+
+        Returns:
+            A future for the vacancy. It raises `GuardFailed` if `holder` or `term` does not match,
+            `RoleUnfilled` if the role is already vacant, and `Pinned` if it is pinned.
         """
 
         def recall(session: Session, name: str, *, deadline: Deadline) -> Outcome:
@@ -362,19 +428,24 @@ class Polity:
         wait_for_jobs: bool = False,
         until_up: bool = False,
     ) -> Election:
-        """Give `role` to the node `to` in one step. `holder` and `term` are guards, as in a recall.
+        """Move `role` to another node atomically. This also succeeds if that node already holds it.
 
-        Succeeds too if `to` holds the role already. Raises RoleUnfilled if the role is vacant, Drained if
-        `to` is drained, Pinned if the role is pinned, and BadInput if Serf does not show `to` alive.
+        If the target fails to start a service, another standby takes over. Arguments that are not listed are
+        as in `run_recall_election`. Increase `timeout_s` if you use `wait_for_jobs` or `until_up`.
 
-        If the work would run nowhere, because `to` does not stand by for it, `force=False` raises BadInput
-        as `polity transfer` does, and `force=True` transfers the role. The default refuses for a service of
-        `polity service add`. Any other role moves with a warning in the log, as its program may start later.
+        Args:
+            to: The target node.
+            force: What to do if the target is not a standby for the role. False refuses, like `polity
+                transfer`, and True transfers anyway. The default refuses for a service from `polity service
+                add`, and moves other roles with a logged warning, as their program may start later.
+            wait_for_jobs: Wait for running `--with` jobs instead of interrupting them and logging their
+                names.
+            until_up: Wait until the service has been up on the target for 5 seconds.
 
-        If `to` does not start a service, another standby takes over. A running `--with` job of the service is
-        interrupted and named in the log, unless `wait_for_jobs` is set. With `until_up`, the result is ready
-        once the service has been up on `to` for 5 s. Both waits count towards `timeout_s`, so raise that.
-        StillWorking is raised if the time runs out or the service fails on `to`.
+        Returns:
+            A future for the new tenure. Besides the errors of a recall, it raises `Drained` if the target is
+            drained, `BadInput` if the target is not alive or is refused, and `StillWorking` if a wait times
+            out or the service fails on the target.
         """
         request = TransferRequest(
             to,
@@ -408,10 +479,13 @@ class Polity:
     def forget(
         self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S, wait: bool = False, reason: str = ""
     ) -> Election:
-        """Remove a vacant `role` from the lists. If the name is used again, its terms continue to rise.
+        """Remove a vacant role from all lists. If the name is used again, its terms continue to increase.
 
-        Raises GuardFailed if a node holds the role, Pinned if it is pinned, and RoleUnfilled if there is no
-        such role.
+        The arguments are as in `run_election`.
+
+        Returns:
+            A future that raises `GuardFailed` if the role is held, `Pinned` if it is pinned, and
+            `RoleUnfilled` if it does not exist.
         """
         forget = partial(self._backend.forget, retry=wait, reason=reason)
         return self._start(Purpose.FORGET, forget, role, timeout_s)
@@ -419,10 +493,9 @@ class Polity:
     def query_log(
         self, role: str, *, limit: int = TENURES, timeout_s: float = DEFAULT_TIMEOUT_S
     ) -> list[HistoryEntry]:
-        """The latest tenures of `role` from a quorum, the newest first; empty if the role never had a holder.
+        """Return up to `limit` entries of a role's history, newest first, as read from a quorum.
 
-        Each entry has `term`, `holder` (None if vacant), `at` (Unix time by the voters' clocks), `slot` and
-        `reason`.
+        The list is empty if the role has never had a holder.
         """
         if not isinstance(limit, int):
             raise BadInput(f"limit must be a whole number, not {limit!r}")
@@ -430,12 +503,12 @@ class Polity:
             return session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
-        """The name of the node that holds `role`, decided by a quorum; None if it is vacant or paused."""
+        """Ask a quorum which node holds `role`. Returns its name, or None if the role is vacant or paused."""
         tenure = self.tenure(role, timeout_s=timeout_s)
         return None if tenure.is_paused else tenure.holder
 
     def tenure(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> Tenure:
-        """The tenure of `role`, decided by a quorum. Its `term` is the fencing token."""
+        """Ask a quorum for the current holder and term of `role`. Use the term as a fencing token."""
         with self._session() as session:
             _, outcome = session.who_is_meant(role, deadline=Deadline(timeout_s))
             error = error_of((Purpose.QUERY, role), outcome, session.electorate())
@@ -445,18 +518,19 @@ class Polity:
         return outcome.tenure
 
     def roles(self, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> dict[str, Tenure]:
-        """The tenure of every role, held or vacant, by name in byte order.
+        """Return the tenure of every role, held or vacant, sorted by name in byte order.
 
-        A quorum has decided each tenure, but the list is not a snapshot of a single moment.
+        A quorum confirms each tenure, but the result is not an atomic snapshot.
         """
         with self._session() as session:
             tenures = session.holders(deadline=Deadline(timeout_s))
         return roles_in(tenures)
 
     def waiters(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> list[str]:
-        """The live nodes on which a block or a run waits for `role`, each once, the next holder first.
+        """Return the live nodes that are waiting for `role`, each once, starting with the next holder.
 
-        This is what one voter knows, so it may lag by a moment, or by minutes after a waiter was killed.
+        The answer comes from one voter, so it can be slightly out of date, or by minutes if a waiting process
+        was killed.
         """
         deadline = Deadline(timeout_s)
         with self._session() as session:
@@ -470,9 +544,9 @@ class Polity:
         return waiting(view, name)
 
     def status(self) -> Work:
-        """What `polity status` shows: the `problems`, and the state of all `services` and `jobs`.
+        """Return the problems, services and jobs that `polity status` shows.
 
-        Work is not being done if the result's `level` is "error". Raises the errors of a query.
+        The result's `level` is "error" if a service or job is not running as it should.
         """
         with self._session():
             return self._backend.status()
@@ -486,11 +560,20 @@ class Polity:
         keep: Hold | None = None,
         timeout_s: float = TIMEOUT_S,
     ) -> list[str]:
-        """Move all work off `node`, by default this node, until `undrain`. Returns the roles that moved.
+        """Move all roles off a node until `undrain`, and wait until it is safe to switch the node off.
 
-        Blocks like `polity drain`, until the node may be switched off. With `force`, jobs and roles without
-        a standby are stopped too. The hold `keep` stays, such as a lock for reboots around this call. Raises
-        StillWorking if the drain is not complete in time.
+        Args:
+            node: The node to drain. The default is this node.
+            reason: A comment for `polity status`.
+            force: Also stop running jobs, and services that have no standby.
+            keep: A hold to leave in place, for example a reboot lock around this call.
+            timeout_s: The time limit.
+
+        Returns:
+            The roles that were moved.
+
+        Raises:
+            StillWorking: The drain did not finish in time.
         """
         work = Drain(node, reason, force=force)
         if keep is not None:
@@ -509,18 +592,30 @@ class Polity:
     def pause(
         self, role: str, *, reason: str = "", force: bool = False, timeout_s: float = TIMEOUT_S
     ) -> None:
-        """Let nothing work under `role` until `resume`. Blocks like `polity pause`, until its work has ended.
+        """Stop the service or job of `role` on all nodes until `resume`, and wait until it has stopped.
 
-        It stops a service, and a lock that has waiters. With `force` it also stops other work, instead of
-        waiting for it, and pauses a role that no node has held yet.
-        Raises RoleUnfilled for such a role otherwise, and StillWorking if the work has not ended in time.
+        A service, or a lock that has waiters, is stopped immediately. Anything else is allowed to finish.
+
+        Args:
+            role: The name of the role.
+            reason: A comment for `polity status`.
+            force: Stop everything immediately, and accept a role that has never been held.
+            timeout_s: The time limit.
+
+        Raises:
+            RoleUnfilled: The role has never been held.
+            StillWorking: The service or job did not stop in time.
         """
         work = Pause(role, 1, reason, force=force)
         work.run(self._patience(timeout_s))
         self._warn(work.warnings)
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """End the pause of `role`. Returns whether it was paused. Raises Pinned if it was pinned since."""
+        """Resume a paused role, and return whether it was paused.
+
+        Raises:
+            Pinned: The role was pinned during the pause.
+        """
         with self._session() as session:
             return resume(session, role, reason, Deadline(timeout_s))[1]
 
@@ -534,15 +629,22 @@ class Polity:
         )
 
     def watch(self, *roles: str, since: Mapping[str, int] | None = None, every_s: float = 15.0) -> Watch:
-        """The present state of these roles (default: all), and then each change, for `for` and `async for`.
+        """Return an iterator over the current state of roles and each later change, for `for` or `async for`.
 
-        A quorum has decided each `RoleChange`. A role's changes come in the order of their terms, and none is
-        left out while the voters remember it. `since` maps roles to the last term that the caller has
-        handled; the watch continues after that term.
+        A quorum confirms each change. Changes of a role arrive in term order, and none is skipped while the
+        voters still have it in their logs. Without a quorum or Serf, the watch logs a warning and retries. It
+        uses one thread, and stops when it or this object is closed.
 
-        This node's agent or ledger wakes the watch. It also asks a quorum every `every_s` seconds. Without a
-        quorum or Serf it logs a warning and retries. It has one thread, and ends when it or this object is
-        closed.
+        Example:
+            ```python
+            for change in polity.watch("primary"):
+                print(change.term, change.holder)
+            ```
+
+        Args:
+            *roles: The roles to watch. The default is all roles.
+            since: The last term that you have handled for each role. The watch resumes after it.
+            every_s: How often to poll a quorum, in addition to notifications from the local agent or ledger.
         """
         feed = Feed(
             roles,

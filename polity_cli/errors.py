@@ -1,18 +1,18 @@
-"""Every error that polity raises, with its exit code and a hint about what to do next.
+"""Defines every error that polity raises, with its exit code and a hint about what to do next.
 
     PolityError                    1  unexpected
     ├── BadInput                   2  a role name, a quorum rule or an option that cannot be used
     │   └── BadType                   an argument of the library has the wrong type
-    ├── RoleTaken                  3  somebody else has the role
+    ├── RoleTaken                  3  another node or process has the role
     │   ├── LostElection              decided: another node holds the role
     │   │   └── Paused                the role is paused
     │   ├── SlotTaken                 decided: this slot or a later slot was already used
-    │   └── Busy                      another process or block on this node is already doing the same thing
+    │   └── Busy                      another process or hold on this node is already doing the same thing
     ├── GuardFailed                3  decided: the role has another holder or term than the given one
     ├── SlotFailed                 3  decided: the latest slot has no command that succeeded
-    ├── WorkNotDone                3  `polity status` has found a service or a job in trouble
+    ├── WorkNotDone                3  `polity status` has found a problem with a service or job
     ├── TermRefused                3  decided: `polity guard` has seen a higher term
-    ├── NotFit                     3  `only_if` of the role's table has failed on this node
+    ├── NotFit                     3  this node is not eligible, because its `only_if` failed
     │   └── Drained                   the node is drained; this is a RoleTaken too
     ├── StillWorking               3  a drain or a pause is not complete
     │   └── Pinned                    the service is pinned to its node
@@ -20,7 +20,7 @@
     ├── NoQuorum                   5  too few voters answered, and nothing can take effect later
     ├── GuardBusy                  5  another command still runs under `polity guard`
     ├── OutcomeUnknown             6  the operation may have taken effect, or may still do so
-    ├── RoleLost                 122  a block has lost the role that it held
+    ├── RoleLost                 122  a hold lost its role
     ├── ElectionAborted          130  the caller gave up; the error says whether the operation may take effect
     ├── SerfError                  7  a problem with the Serf agent
     │   ├── SerfUnreachable           nothing listens at its address, or the connection was lost
@@ -30,12 +30,12 @@
     │   ├── SerfProtocolError         the answer is not Serf's RPC
     │   └── SerfRequestError          the agent refused the request
     ├── NotStarted               126  a command could not be started; 127: not found, 125: no memory
-    └── Unfit                      8  a problem with this node or the electorate
+    └── Unfit                      8  a problem with this node or the cluster's voters
         ├── LedgerError               damaged, full, not writable, too new, or another node's
         ├── GuardError                the guard's state file is damaged, not writable, or not a guard's
-        ├── FoundingRefused           a node is missing, or another founding is in the way
-        ├── NotFounded                there is no polity yet
-        ├── TwoPolities               two separate polities meet in one Serf cluster
+        ├── FoundingRefused           a node is missing, or another bootstrap conflicts
+        ├── NotFounded                the cluster has not been bootstrapped
+        ├── TwoPolities               one Serf cluster contains two polity clusters
         └── BadConfiguration          the configuration file or the environment is invalid
 
 The errors marked "decided" are definite answers. A time-out never raises a decided error; it raises
@@ -84,7 +84,7 @@ __all__ = [
 
 
 class PolityError(Exception):
-    """The base of all errors. `hint` says what to do next. Commands exit with `exit_code`."""
+    """The base class of all errors. `hint` says what to do next, and commands exit with `exit_code`."""
 
     exit_code = 1
 
@@ -98,21 +98,26 @@ class PolityError(Exception):
 
 
 class BadInput(PolityError, ValueError):
+    """A role name, quorum rule, option or argument is invalid."""
+
     exit_code = 2
 
 
 class BadType(BadInput, TypeError):
-    pass
+    """An argument has the wrong type."""
 
 
 class RoleTaken(PolityError):
-    """The base of the errors after which a program leaves the work to others."""
+    """The base class of errors that mean that another node or process is responsible for the role."""
 
     exit_code = 3
 
 
 class SlotTaken(RoleTaken):
-    """`is_news` is True if the user must be notified: the slot is lost, or may be the wrong slot."""
+    """This slot or a later one has already been used.
+
+    `is_news` is True if the user should be notified, because the slot was missed or may be the wrong one.
+    """
 
     def __init__(self, message: str, *, is_news: bool = False, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -120,15 +125,19 @@ class SlotTaken(RoleTaken):
 
 
 class SlotFailed(PolityError):
+    """No command succeeded in the job's latest slot."""
+
     exit_code = 3
 
 
 class WorkNotDone(PolityError):
+    """`polity status` found a service or job that is not running as it should."""
+
     exit_code = 3
 
 
 class LostElection(RoleTaken):
-    """`holder` holds the role in term `term`. `is_gone` is True unless Serf shows the holder alive."""
+    """Another node, `holder`, holds the role in `term`. `is_gone` is True unless Serf shows it as alive."""
 
     def __init__(
         self, message: str, *, holder: str, term: int, is_gone: bool = False, hint: str = ""
@@ -144,7 +153,7 @@ class Paused(LostElection):
 
 
 class StillWorking(PolityError):
-    """A drain or a pause is not complete. The message says what it has done, and what it waits for."""
+    """A drain, pause or move did not finish. The message says what it is still waiting for."""
 
     exit_code = 3
 
@@ -154,11 +163,13 @@ class Pinned(StillWorking):
 
 
 class GuardFailed(PolityError):
+    """The role's holder or term is not the one that the caller required."""
+
     exit_code = 3
 
 
 class TermRefused(PolityError):
-    """The guard was given `term`, but has already seen `highest`."""
+    """`polity guard` rejected `term`, because it has already seen the later term `highest`."""
 
     exit_code = 3
 
@@ -169,11 +180,11 @@ class TermRefused(PolityError):
 
 
 class Busy(RoleTaken):
-    pass
+    """Another process or hold on this node is already using the role."""
 
 
 class NotFit(PolityError):
-    """The command `only_if` of the role's table has failed on this node."""
+    """This node is not eligible for the role, for example because its `only_if` command failed."""
 
     exit_code = 3
 
@@ -183,11 +194,16 @@ class Drained(NotFit, RoleTaken):
 
 
 class RoleUnfilled(PolityError):
+    """The role is vacant."""
+
     exit_code = 4
 
 
 class NoQuorum(PolityError):
-    """`lack` says what is missing for a quorum, without naming the operation that needed it."""
+    """Too few voters answered. The operation did not take effect, and cannot take effect later.
+
+    `lack` describes what is missing for a quorum, without mentioning the operation.
+    """
 
     exit_code = 5
 
@@ -197,15 +213,19 @@ class NoQuorum(PolityError):
 
 
 class GuardBusy(PolityError):
+    """Another command is still running under `polity guard`."""
+
     exit_code = 5
 
 
 class OutcomeUnknown(PolityError):
+    """The operation may have taken effect, or may still do so. Repeat it, or query the role, to find out."""
+
     exit_code = 6
 
 
 class RoleLost(PolityError):
-    """The role of a `Hold` was lost, for the reason `why`."""
+    """A `Hold` lost its role. `why` gives the cause."""
 
     exit_code = 122
 
@@ -215,7 +235,7 @@ class RoleLost(PolityError):
 
 
 class ElectionAborted(PolityError):
-    """`may_take_effect` is False only if the operation can never take effect."""
+    """The caller aborted the operation. `may_take_effect` is False only if it can never take effect."""
 
     exit_code = 130
 
@@ -225,35 +245,43 @@ class ElectionAborted(PolityError):
 
 
 class SerfError(PolityError):
+    """The base class of errors in communicating with the Serf agent."""
+
     exit_code = 7
 
 
 class SerfUnreachable(SerfError, ConnectionError):
-    pass
+    """Nothing is listening at Serf's RPC address, or the connection was lost."""
 
 
 class SerfUntrusted(SerfUnreachable):
-    """A process that waits for Serf goes on waiting, so that no local user can end a service this way."""
+    """Another user's program is listening at Serf's RPC address, so the token was not sent.
+
+    This counts as an unreachable Serf agent and is retried, so a local user cannot use it to stop a service.
+    """
 
 
 class SerfTimeout(SerfError, TimeoutError):
-    pass
+    """The Serf agent did not answer in time."""
 
 
 class SerfAuthError(SerfError):
-    pass
+    """The Serf agent requires an RPC token, or rejected the one that was sent."""
 
 
 class SerfProtocolError(SerfError):
-    pass
+    """The response does not follow Serf's RPC protocol."""
 
 
 class SerfRequestError(SerfError):
-    """`str(error)` is the agent's own text."""
+    """The Serf agent rejected the request. `str(error)` is its own message."""
 
 
 class NotStarted(PolityError):
-    """`exit_code` is the code that env(1) uses for the same failure."""
+    """A command could not be started.
+
+    As in env(1), `exit_code` is 127 if it was not found, 125 if resources ran out, and otherwise 126.
+    """
 
     exit_code = 126
 
@@ -263,28 +291,30 @@ class NotStarted(PolityError):
 
 
 class Unfit(PolityError):
+    """The base class of problems with this node or with the cluster's voters."""
+
     exit_code = 8
 
 
 class LedgerError(Unfit):
-    pass
+    """The ledger is damaged, full, not writable, from a newer version, or from another node."""
 
 
 class GuardError(Unfit):
-    pass
+    """The state file of `polity guard` is damaged, not writable, or some other kind of file."""
 
 
 class FoundingRefused(Unfit):
-    pass
+    """The cluster could not be bootstrapped, because a node is missing or another bootstrap conflicts."""
 
 
 class NotFounded(Unfit):
-    pass
+    """The cluster has not been bootstrapped yet."""
 
 
 class TwoPolities(Unfit):
-    pass
+    """The Serf cluster contains two separately bootstrapped polity clusters."""
 
 
 class BadConfiguration(Unfit):
-    pass
+    """The configuration file or an environment variable is invalid."""

@@ -1,4 +1,4 @@
-"""The acceptor of a Fast CASPaxos register: what a voter stores and what it replies.
+"""Implements the acceptor of a Fast CASPaxos register, which determines what a voter stores and replies.
 
 `receive` is a pure function. Its caller must save the returned register before it sends the reply.
 
@@ -23,17 +23,17 @@ A voter refuses a stand unless b is classic, B > b.fast, and the tenure fills th
 term, and the vacancy's claim in `after`. It also refuses a ballot more than `MAX_JUMP` rounds above its
 promise.
 
-Changes of the electorate need two more rules:
+Membership changes need two more rules:
 
-- After the first epoch, an unused role inherits the promise of the electorate's register (`horizon.py`). The
+- After the first epoch, an unused role inherits the promise of the membership register (`horizon.py`). The
   voter applies that promise before it handles a prepare, accept or stand for the role, or an announcement
   that the role is in use.
 - A voter that enters another epoch withdraws its fast votes of older epochs (`on_entering`).
 
-In each epoch, the electorate's register decides which record of the electorate comes next. In its tenures,
-the term is the epoch of that record, and the holder is the record's digest. The founding (`bootstrap.py`) is
-the first decision, made before a polity exists. Each change of the electorate (`reconfiguration.py`) makes
-two more. A voter votes on roles only once it knows that its polity is founded. A joint epoch allows no
+In each epoch, the membership register decides which membership record comes next. In its tenures,
+the term is the epoch of that record, and the holder is the record's digest. The bootstrap (`bootstrap.py`) is
+the first decision, made before a cluster exists. Each membership change (`reconfiguration.py`) makes
+two more. A voter votes on roles only once it knows that its cluster is bootstrapped. A joint epoch allows no
 stands.
 """
 
@@ -66,9 +66,9 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
 
 
 class VoterIdentity(NamedTuple):
-    """A voter's id, and the record of the electorate that the voter has entered.
+    """A voter's id, and the membership record that the voter has entered.
 
-    `polity` is empty before the founding. `serial` grows with each change of the ledger; see `rollback.py`.
+    `polity` is empty before the bootstrap. `serial` grows with each change of the ledger; see `rollback.py`.
     """
 
     voter: bytes
@@ -98,8 +98,8 @@ def receive(
 ) -> Reaction:
     """Apply a message to the register of its role.
 
-    `held` matters only for the electorate's register: the digests of the proposed next records that the voter
-    has stored completely. `promised` matters only for roles: the promise in the electorate's register.
+    `held` matters only for the membership register: the digests of the proposed next records that the voter
+    has stored completely. `promised` matters only for roles: the promise in the membership register.
     """
     reason = _refusal(me, register, message, held)
     if isinstance(message, Announce):
@@ -215,9 +215,9 @@ def on_entering(me: VoterIdentity, epoch: int, register: Register) -> Register:
     """The register of a role after the voter has entered the record of `epoch`.
 
     A fast vote counts in the epoch in which it was cast, and in the joint epoch that follows, where the old
-    roll still judges it. The joint epoch carries over everything that such votes decided, at a higher ballot.
-    In any other epoch the voter withdraws the vote, and the register shows again the vacancy that the vote
-    was to fill. Otherwise the vote might complete a fast quorum of a different set of voters.
+    voter set still judges it. The joint epoch carries over everything that such votes decided, at a higher
+    ballot. In any other epoch the voter withdraws the vote, and the register shows again the vacancy that the
+    vote was to fill. Otherwise the vote might complete a fast quorum of a different set of voters.
     """
     is_next_joint_epoch = is_joint_epoch(epoch) and epoch == me.epoch + 1
     if not register.accepted.is_fast or is_next_joint_epoch:
@@ -226,10 +226,10 @@ def on_entering(me: VoterIdentity, epoch: int, register: Register) -> Register:
 
 
 def may_enter(me: VoterIdentity, founding: Register, record: Electorate) -> bool:
-    """True if the voter may enter the chosen `record`. `founding` is the voter's register of the electorate.
+    """True if the voter may enter the chosen `record`. `founding` is the voter's membership register.
 
-    A voter that has accepted a founding record may be the last voter that this founding needs. So until it
-    belongs to a polity, such a voter enters only a record that lists it.
+    A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it
+    belongs to a cluster, such a voter enters only a record that lists it.
     """
     if me.polity == NO_POLITY:
         return founding.accepted == ZERO or record.node_of(me.voter) is not None

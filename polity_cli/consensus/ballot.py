@@ -1,4 +1,4 @@
-"""Ballots: the totally ordered numbers of proposals, either classic or fast.
+"""Defines ballots, the totally ordered proposal numbers. A ballot is either classic or fast.
 
 Ballots are ordered by round, then by the proposer's id, then by kind. So `b < b.fast`, and no ballot lies
 between the two. Each attempt has a new random proposer id, and sends one value for each role. A classic
@@ -12,7 +12,7 @@ CLASSIC = 0
 FAST = 1
 
 ID_BYTES = 8
-"""The length of all random ids: of proposers, claims, voters and polities."""
+"""The length of all random ids: of proposers, claims, voters and clusters."""
 
 MAX_ROUND = 2**62
 """The highest round in a message. The round after it still fits into the integers of SQLite and msgpack."""

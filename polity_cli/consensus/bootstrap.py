@@ -1,21 +1,21 @@
-"""The founding of a polity, as a state machine: classic Paxos whose quorum is every voter of the record.
+"""Bootstraps a cluster, using classic Paxos with a quorum of all initial voters. It has these phases:
 
     ROLL_CALL  sends a prepare to all nodes that are to vote; all of them must promise
-    LEARN      fetches the records that some nodes accepted in an earlier founding
+    LEARN      fetches the records that some nodes accepted in an earlier bootstrap
     OFFER      sends the record to all nodes
     ACCEPT     asks all nodes to accept the record
     ENTER      the record is chosen: asks all nodes to enter it
-    YIELD      another node is founding a polity: backs off for a random time, then starts a new ROLL_CALL
+    YIELD      another node is bootstrapping: backs off for a random time, then starts a new ROLL_CALL
     DONE       has an outcome
 
-A record R of an earlier founding may have been chosen, unless one of R's voters promised our ballot without
+A record R of an earlier bootstrap may have been chosen, unless one of R's voters promised our ballot without
 having accepted R: then R can never be chosen. If R may have been chosen and has the same voters as our
-record, we complete the earlier founding. If R has other voters, we stop and report both lists. So of two
-foundings whose voters overlap, at most one completes. Two foundings without a common voter may both complete;
-if their clusters are joined later, the polity ids distinguish the two polities.
+record, we complete the earlier bootstrap. If R has other voters, we stop and report both lists. So of two
+bootstraps whose voters overlap, at most one completes. Two bootstraps without a common voter may both
+complete; if their clusters are joined later, the cluster ids distinguish the two clusters.
 
 The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
-the polity's id. The record itself is sent separately, because it may not fit into one message.
+the cluster's id. The record itself is sent separately, because it may not fit into one message.
 """
 
 from collections.abc import Collection, Iterable
@@ -36,7 +36,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 LONGEST_WAIT = 4
 LONGEST_YIELD = 4
 YIELD_S = (1.0, 3.0)
-"""A founding takes 1 to 3 s. A new roll call within that time would only interrupt it."""
+"""A bootstrap takes 1 to 3 s. A new roll call within that time would only interrupt it."""
 ENTER_ASKS = 3
 
 
@@ -62,11 +62,11 @@ class BootstrapVerdict(Enum):
 
 
 class BootstrapOutcome(NamedTuple):
-    """The result of a founding that wanted the nodes `mine` as voters.
+    """The result of a bootstrap that wanted the nodes `mine` as voters.
 
-    `record` is the record of the new polity. If a polity existed already, only its `digest` and `polity` are
-    known. `missing` are the nodes that did not reply; for CLONED, the nodes that share a voter id, or the
-    node that replied with two ids. `other` is the record of a conflicting founding.
+    `record` is the record of the new cluster. If a cluster existed already, only its `digest` and `polity`
+    are known. `missing` are the nodes that did not reply; for CLONED, the nodes that share a voter id, or the
+    node that replied with two ids. `other` is the record of a conflicting bootstrap.
     """
 
     verdict: BootstrapVerdict
@@ -83,12 +83,12 @@ class BootstrapOutcome(NamedTuple):
 
 
 class Bootstrap(NamedTuple):
-    """The state of a founding.
+    """The state of a bootstrap.
 
     `promises` has each node's reply to the roll call. `done_by` are the nodes that have completed the current
     phase. `offer` is the record, split into messages. `proposed` means that an accept was sent: from then on
-    the polity may be founded without us. Two fields are kept for later attempts: `found`, the fetched records
-    by digest, and `stored_digest`, the digest of the record that all nodes have stored.
+    the cluster may be bootstrapped without us. Two fields are kept for later attempts: `found`, the fetched
+    records by digest, and `stored_digest`, the digest of the record that all nodes have stored.
     """
 
     nodes: tuple[str, ...]
@@ -140,7 +140,7 @@ class Bootstrap(NamedTuple):
 def start(
     nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, now_s: float, rng: Randomness
 ) -> Step[Bootstrap]:
-    """Start to found `polity` with the voters on `nodes`. Raises BadInput if the rule is unsafe for them."""
+    """Start to bootstrap `polity` with `nodes` as voters. Raises BadInput if the quorum rule is unsafe."""
     names = tuple(sorted(set(nodes)))
     first_record(polity, [Enrolled(name.encode(), name) for name in names], rule)
     return _roll_call(Bootstrap(names, polity, rule), now_s, rng)
@@ -211,7 +211,7 @@ def wake(
 
 
 def give_up(state: Bootstrap) -> Step[Bootstrap]:
-    """Stop the founding: report which nodes did not reply, and whether the polity may still be founded."""
+    """Stop the bootstrap: report which nodes did not reply, and whether it may still take effect."""
     match state.phase:
         case BootstrapPhase.DONE:
             return Step(state)
@@ -267,9 +267,9 @@ def _roll_call(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstra
 
 def _yield(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstrap]:
     low, high = YIELD_S
-    # Each roll call outbids the other nodes. A growing back-off lets one founder finish.
+    # Each roll call outbids the other nodes. A growing back-off lets one node finish.
     wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (state.roll_calls - 1), LONGEST_YIELD)
-    wait_s *= state.wait_s / ask_again_s(len(state.nodes))  # slow voters make a founding take longer
+    wait_s *= state.wait_s / ask_again_s(len(state.nodes))  # slow voters make a bootstrap take longer
     return Step(state._replace(phase=BootstrapPhase.YIELD, wake_at_s=now_s + wait_s))
 
 

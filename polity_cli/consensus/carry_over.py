@@ -1,4 +1,4 @@
-"""Carries roles over to new voters: decides the current tenure of each role once more, in the joint epoch.
+"""Copies roles to new voters by deciding each role's current tenure again in the joint epoch.
 
 The coordinator sends two messages, a prepare and an accept, for a whole batch of roles. The batch has one
 ballot, and each reply has the registers of all its roles. A batch decides the same as separate messages for

@@ -1,6 +1,7 @@
-"""A node is drained while it holds its *mark*: an ordinary role, which users' lists of roles leave out.
+"""Names the drain marks. A node is drained while it holds its mark, a role that is hidden from users.
 
-An undrained node's mark stays as a vacancy. A tombstone would make coordinators of 290e780 raise a horizon.
+After an undrain, the mark stays as a vacant role. It is not forgotten, because a tombstone would make
+coordinators of commit 290e780 raise a horizon (`horizon.py`).
 """
 
 import hashlib

@@ -1,9 +1,9 @@
-"""The record of the electorate: who votes, and which sets of voters are quorums.
+"""Defines the membership record, `Electorate`, which says who votes and which sets of voters are quorums.
 
-A record is stable or joint. A stable record has one roll of voters. While the electorate changes, a joint
-record has two: the old roll and the new roll. In a joint epoch every decision needs a quorum of each roll,
-and there is no fast round. An epoch number names one record of a polity. Stable records have odd epochs, and
-joint records have even epochs.
+A record is stable or joint. A stable record has one voter set. During a membership change, a joint
+record has two: the old voter set and the new voter set. In a joint epoch every decision needs a quorum of
+each voter set, and there is no fast round. An epoch number names one record of a cluster. Stable records have
+odd epochs, and joint records have even epochs.
 
 Voters are identified by their ids. The node names show an operator where a voter is, and distinguish a voter
 from a copy of its disk on another node.
@@ -34,7 +34,7 @@ class VoterSet(NamedTuple):
 
     @property
     def q(self) -> int:
-        """The size of a classic quorum. Raises BadInput if the rule is unsafe for this roll."""
+        """The size of a classic quorum. Raises BadInput if the rule is unsafe for this voter set."""
         return classic_quorum(self.n, self.rule)
 
     @property
@@ -58,7 +58,7 @@ class VoterSet(NamedTuple):
 
 
 class Electorate(NamedTuple):
-    """A record of the electorate. `rolls` has one roll, or in a joint record the old and the new roll."""
+    """A membership record. `rolls` has one voter set, or in a joint record the old and the new voter set."""
 
     polity: bytes
     epoch: int
@@ -84,18 +84,19 @@ class Electorate(NamedTuple):
 
     @property
     def current(self) -> VoterSet:
-        """The only roll, or in a joint record the old roll, whose voters may still have fast votes."""
+        """The only voter set, or in a joint record the old voter set, whose voters may still have fast
+        votes."""
         return self.rolls[0]
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        """The voters of all rolls, each once, in order of node name."""
+        """The voters of all voter sets, each once, in order of node name."""
         everyone = {e for roll in self.rolls for e in roll.voters}
         return tuple(sorted(everyone, key=lambda e: (e.node, e.voter)))
 
     @property
     def goal(self) -> VoterSet:
-        """The only roll, or in a joint record the new roll."""
+        """The only voter set, or in a joint record the new voter set."""
         return self.rolls[-1]
 
     @property
@@ -111,9 +112,9 @@ class Electorate(NamedTuple):
         return None
 
     def is_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        """True if `ids` include a classic quorum of each roll.
+        """True if `ids` include a classic quorum of each voter set.
 
-        `at_least` raises the number of voters needed from each roll, up to the size of that roll.
+        `at_least` raises the number of voters needed from each voter set, up to the size of that voter set.
         """
         for roll in self.rolls:
             needed = max(roll.q, min(at_least, roll.n)) if at_least else roll.q
@@ -129,7 +130,7 @@ class Electorate(NamedTuple):
 
 
 def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
-    """The first record of a polity. Raises BadInput if the rule is unsafe for this number of voters."""
+    """The first record of a cluster. Raises BadInput if the rule is unsafe for this number of voters."""
     roll = VoterSet(tuple(sorted(voters)), rule)
     classic_quorum(roll.n, rule)
     return Electorate(polity, 1, (roll,))

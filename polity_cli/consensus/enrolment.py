@@ -1,7 +1,7 @@
-"""A requested change of the voters.
+"""Describes a requested membership change.
 
-Other nodes may change the electorate first. So a `VoterChange` names the voters to add and the nodes to
-remove, and is applied to whichever roll is current when the change is made.
+Another node may change the membership first. A `VoterChange` therefore lists the voters to add and the nodes
+to remove, and is applied to whichever voter set is current at the time.
 """
 
 from typing import NamedTuple
@@ -14,10 +14,10 @@ MOST_VOTERS = 100
 
 
 class VoterChange(NamedTuple):
-    """Voters to `enrol`, nodes to `strike` off the roll, and optionally a new quorum rule.
+    """The voters to add (`enrol`), the nodes to remove (`strike`), and optionally a new quorum rule.
 
-    A newly enrolled voter replaces the previous voter of its node. A wish that `keeps_tolerance` strikes off
-    only so many nodes that as many voters may fail as before, because the nodes may return.
+    A new voter replaces the previous voter of its node. With `keeps_tolerance`, nodes are removed only as far
+    as the cluster still tolerates the same number of failures, because they may return.
     """
 
     enrol: tuple[Enrolled, ...] = ()
@@ -26,7 +26,8 @@ class VoterChange(NamedTuple):
     keeps_tolerance: bool = False
 
     def applied_to(self, roll: VoterSet) -> VoterSet:
-        """The roll after the change. Raises BadInput if the quorum rule is unsafe for the new roll."""
+        """The voter set after the change. Raises BadInput if the quorum rule is unsafe for the new voter
+        set."""
         replaced = {e.node for e in self.enrol}
         voters = {e for e in roll.voters if e.node not in replaced} | set(self.enrol)
         new = VoterSet(tuple(sorted(voters)), roll.rule if self.rule is None else self.rule)
@@ -39,18 +40,17 @@ class VoterChange(NamedTuple):
 
 
 def can_spare_any(roll: VoterSet, nodes: frozenset[str]) -> bool:
-    """Whether as many voters may fail without one of these nodes."""
+    """Return whether one of these nodes can be removed without reducing the failure tolerance."""
     return VoterChange(strike=nodes, keeps_tolerance=True).applied_to(roll) != roll
 
 
 def wish_of(
     roll: VoterSet, *, answering: dict[str, bytes], gone: frozenset[str], most: int = MOST_VOTERS
 ) -> VoterChange:
-    """The change that enrols all voters that reply and strikes off the nodes that are `gone`.
+    """Return the change that adds all voters that reply, and removes the nodes that are `gone`.
 
-    `answering` maps each node to the voter id in its reply. A node whose id differs from its enrolled id has
-    lost its ledger, so its new voter is enrolled. If there would be more than `most` voters, the first nodes
-    by name are enrolled.
+    `answering` maps each node to the voter ID in its reply. A node whose ID has changed has lost its ledger,
+    so its new voter is added. If there would be more than `most` voters, the first nodes by name are added.
     """
     ids = list(answering.values())
     # Nodes that reply with the same id have copies of one ledger, and nothing shows which is the original.

@@ -1,4 +1,4 @@
-"""Passes records of the electorate between an operation and voters that are in different epochs.
+"""Exchanges membership records between an operation and voters that are in a different epoch.
 
 A voter serves only requests of the epoch that it has entered. It refuses a request of an older epoch and
 names its own record: the operation fetches that record and continues in the newer epoch. It refuses a request

@@ -1,4 +1,4 @@
-"""The log of a role: its tenures, as far as a quorum of voters has seen them.
+"""Reconstructs the history of a role from the log entries of a quorum of voters.
 
 A voter records each tenure that it accepts or learns to be chosen, with the time on its own clock and the
 reason that came with the tenure. The rules of the protocol do not use these entries. Some recorded tenures
@@ -29,9 +29,14 @@ _RECOVERED_S = 3600
 
 
 class HistoryEntry(NamedTuple):
-    """A tenure that a voter has seen. `at` is the time on the voter's clock, in seconds since 1970.
+    """One term in a role's history.
 
-    `slot` is empty unless the role was filled for that slot in this tenure. `reason` may be empty.
+    Attributes:
+        term: The number of the term.
+        holder: The node that held the role, or None if it was vacant.
+        at: The Unix time at which the term began, by the voters' clocks.
+        slot: The slot that was used in this term, or an empty string.
+        reason: The comment that was given with the change, or an empty string.
     """
 
     term: int
@@ -119,9 +124,9 @@ def _follows(later: HistoryEntry, term: int, claim: bytes) -> bool:
 
 
 def unhealthy_spell(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """The ends of the unhealthy runs since the service last recovered. Both lists have the newest first.
+    """Return the entries for failed health checks since the service last recovered, newest first.
 
-    The spell goes on across missing terms, because voters keep only its start and its latest runs.
+    The sequence continues across missing terms, because voters keep only its first and its latest entries.
     """
     spell: list[HistoryEntry] = []
     later = None

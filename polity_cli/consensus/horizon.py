@@ -1,7 +1,7 @@
-"""Old horizons: all rules that polity has only because commit 290e780 deleted forgotten roles.
+"""Contains the compatibility rules for commit 290e780, which deleted the registers of forgotten roles.
 
-A forgotten role is a *tombstone*: a vacancy that lists omit (`Tenure.forgotten`), and that changes of the
-electorate carry over. A coordinator of 290e780 leaves tombstones behind instead, and raises the *horizon*: a
+A forgotten role is a *tombstone*: a vacancy that lists omit (`Tenure.forgotten`), and that membership
+changes carry over. A coordinator of 290e780 leaves tombstones behind instead, and raises the *horizon*: a
 ballot that it sends with the last record of its change, in the `after` field of that record's tenure. The
 horizon stands for one common vacancy, in a term above the terms of all those roles. A voter that enters the
 record deletes the registers below the horizon.
@@ -13,29 +13,30 @@ when only one voter had accepted its horizon, and that voter may be absent. So f
     Each role in use is decided above the horizon, and a quorum of each later electorate has promised at
     least the horizon for each unused role.
 
-The old coordinator made that true before it sent the horizon. Voters and readers keep it true:
+The old coordinator made that true before it sent the horizon. Voters and readers maintain this invariant as
+follows:
 
 - A role that a voter lacks, or for which it has promised less than its horizon, reads as the horizon's
   vacancy (`applied`). That also outbids an old holder that a returning voter remembers.
 - For an unused role a voter promises what it has promised for the electorate, also when a late announcement
-  names a holder (`acceptor.py`). The electorate's ballots only grow from one roll to the next.
+  names a holder (`acceptor.py`). The electorate's ballots only grow from one voter set to the next.
 - A voter refuses a last record with a lower horizon than its own, or with a horizon between its accepted and
   its promised ballot for any role. It accepts any other: it cannot tell a raised horizon from an inherited.
 - A horizon confirms nothing about a single role, because the record may have been chosen without it. Readers
   take its vacancy for settled only if a quorum shows it (`tally.confirmed`), and lists do not count a voter
   with a horizon for a role that it lacks (`listing.py`).
 
-And so do coordinators:
+Coordinators maintain it as follows:
 
 - A voter that missed the forgetting still shows a holder, and so makes no promise for the role. Therefore a
   tombstone is settled only if every new voter has listed (`may_skip_tombstones`). Otherwise it is decided
   again, above all horizons. Without this rule two nodes can win one term.
-- Of a deleted role nothing may be left but the horizon of the voter that deleted it. So a change hands the
+- The only trace of a deleted role may be the horizon of the voter that deleted it. So a change hands the
   horizon on to a quorum of the new voters (`NextHorizon`), and the role's terms continue above it.
 
 What users can notice:
 
-- After the first change of the electorate, the first election for an unused name takes two round trips.
+- After the first membership change, the first election for an unused name takes two round trips.
 - With a horizon, new names start above its term. If two old coordinators left different horizons, the term
   shown for an unused name can fall until a change has merged them. No holder's term repeats.
 - Voters that are older than horizons do not count for a last record that has a horizon, and refuse a ledger
@@ -75,12 +76,12 @@ def vacancy(horizon: Ballot) -> Tenure:
 
 
 def accepted(electorate: Register) -> Ballot:
-    """The horizon that a voter has accepted, from its register of the electorate."""
+    """The horizon that a voter has accepted, from its membership register."""
     return max(electorate.confirmed_ballot, unpacked(electorate.tenure.after))
 
 
 def entered(electorate: Register) -> Register:
-    """The electorate's register after the voter has entered the record that came with the horizon."""
+    """The membership register after the voter has entered the record that came with the horizon."""
     horizon = accepted(electorate)
     return electorate._replace(confirmed_ballot=horizon, confirmed=vacancy(horizon))
 
@@ -110,7 +111,7 @@ def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
 
 
 class NextHorizon(NamedTuple):
-    """The horizon that a change of the electorate hands on.
+    """The horizon that a membership change hands on.
 
     `ballot` covers the horizons of all voters that replied to a prepare. `unheard` are the old voters whose
     lists were used, and that have not shown their horizons since: they do not list what they have deleted.

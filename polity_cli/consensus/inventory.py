@@ -1,9 +1,9 @@
-"""Merges the voters' lists of roles, to find the roles that a change of the electorate must carry over.
+"""Merges the voters' lists of roles, to find the roles that a membership change must carry over.
 
 A role is *settled* if the voters that list it form quorums of the old and of the new voters, and all of them
 last accepted it at the same classic ballot and have promised nothing higher. Carrying the role over would
 achieve exactly that, so a settled role is skipped. A second attempt therefore continues where the first
-stopped, and a role that is unchanged since the last change of the electorate is seldom carried over again.
+stopped, and a role that is unchanged since the last membership change is seldom carried over again.
 
 In the joint epoch a forgotten role is settled only if all new voters have replied (`horizon.py`).
 """

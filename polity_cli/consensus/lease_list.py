@@ -1,12 +1,12 @@
-"""Lists of running leases, by which a change of the electorate hands the leases on to the new voters.
+"""Builds the lists of active leases that a membership change passes to the new voters.
 
 A list *covers* a lease if it has that lease for at least as long, or a lease of the same role in a later
 term, or a lease of ELECTORATE for at least as long. A later term is enough, because a run asks for its first
 lease only after all earlier commands have ended (`run/handover.py`). The lease of ELECTORATE delays the
-take-overs of all roles, so a list uses it only for the leases that do not fit into a message.
+failovers of all roles, so a list uses it only for the leases that do not fit into a message.
 
 Each list that is made here covers all leases that it was made from. Places of waiters (`places.py`)
-need no cover: they come along if there is room.
+need not be covered, and are included if there is room.
 """
 
 from collections.abc import Collection, Iterable

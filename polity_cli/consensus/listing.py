@@ -1,4 +1,4 @@
-"""Who holds which role, from a quorum's replies to one `ListRegisters` request.
+"""Determines the holder of each role from a quorum's replies to one `ListRegisters` request.
 
 A voter that does not list a role either never saw the role, or has deleted it below its horizon
 (`horizon.py`). In the second case another voter, which was down, may still list a holder that was recalled
@@ -39,7 +39,7 @@ def read(
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     found = Listing({}, [], cut)
-    # Only a change of the electorate brings a horizon.
+    # Only a membership change brings a horizon.
     blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
     is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
     for role in sorted(set().union(*lists.values()), key=str.encode):
@@ -69,8 +69,8 @@ def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate
     """The newest confirmed tenure, if a quorum has accepted no other tenure at a higher ballot.
 
     If a later tenure had been chosen, a voter of this quorum would show that tenure or a still later one,
-    because no tenure ever returns. Unlike `tally.settled`, this test also works after a change of the
-    electorate, when the old voters have accepted every tenure once more and a new voter knows of no confirmed
+    because no tenure ever returns. Unlike `tally.settled`, this test also works after a membership
+    change, when the old voters have accepted every tenure once more and a new voter knows of no confirmed
     tenure.
     """
     newest = tally.confirmed(registers.values())

@@ -1,4 +1,4 @@
-"""What the state machines of all operations have in common.
+"""Defines the interface that the state machines of all operations share.
 
 `proposer`, `survey`, `reconfiguration` and `bootstrap` are modules of pure functions. Each module has
 
@@ -35,7 +35,7 @@ class Randomness(Protocol):
 
 
 class Codec(Protocol):
-    """Encodes records of the electorate; `decode_record` raises ValueError."""
+    """Encodes membership records; `decode_record` raises ValueError."""
 
     def encode_record(self, record: Electorate) -> bytes: ...
     def decode_record(self, data: bytes) -> Electorate: ...

@@ -1,7 +1,7 @@
-"""The messages between nodes: queries, their replies, and the announcement.
+"""Defines the messages between nodes: queries, their replies, and the announcement of a decision.
 
 Each query carries the id of its attempt, and every reply repeats that id, so that replies to other attempts
-can be ignored. A query about a role names its polity and epoch. A `State` is what the voter's ledger durably
+can be ignored. A query about a role names its cluster and epoch. A `State` is what the voter's ledger durably
 holds *after* the query was handled. The `serial` of a reply grows with each change of the ledger; see
 `rollback.py`.
 """
@@ -40,7 +40,7 @@ class Accept(NamedTuple):
     ballot: Ballot
     tenure: Tenure
     reason: str = ""
-    """A comment for people. Voters store it with the tenure, and the rules ignore it."""
+    """A free-text comment. Voters store it with the tenure, and the rules ignore it."""
 
 
 class PrepareMany(NamedTuple):
@@ -101,7 +101,7 @@ class Announce(NamedTuple):
 
 
 class Offer(NamedTuple):
-    """A page of a record of the electorate. `chosen` is set only if the record is known to be chosen."""
+    """A page of a membership record. `chosen` is set only if the record is known to be chosen."""
 
     attempt: bytes
     digest: bytes
@@ -177,7 +177,7 @@ class AskEnd(NamedTuple):
 class Renew(NamedTuple):
     """Asks for a lease: a command may run for the role on `node`, in `term`, for `lasts_s` from now on.
 
-    If `role` is the electorate's register, the lease covers commands of all roles; see `lease_list.py`.
+    If `role` is the membership register, the lease covers commands of all roles; see `lease_list.py`.
     """
 
     attempt: bytes
@@ -236,7 +236,7 @@ class Beat(NamedTuple):
 MOST_BEATEN = 500
 """The decoder refuses arrays of more than 512 short entries."""
 LONGEST_BEATEN_S = 60
-"""Longer leases are renewed on disk, because earlier versions take a beaten lease for one of all roles."""
+"""Longer leases are renewed on disk, because earlier versions apply a heartbeat lease to all roles."""
 
 
 class AskQueue(NamedTuple):
@@ -310,7 +310,7 @@ UNFOUNDED, FOUNDED, OTHER_POLITY, OLD_EPOCH, BEHIND, NO_RECORD, UNUSABLE, ROLLED
 
 REASONS = {
     UNFOUNDED: "belongs to no polity yet",
-    FOUNDED: "belongs to a polity already",  # and the query is part of a founding
+    FOUNDED: "belongs to a polity already",  # and the query is part of a bootstrap
     OTHER_POLITY: "belongs to another polity",
     OLD_EPOCH: "has entered a newer electorate",
     BEHIND: "has not entered this electorate yet",

@@ -5,7 +5,7 @@ two characters. Earlier versions treated the two forms as two roles. So a role k
 nodes have held it, and new roles get the composed form.
 
 If nodes have held two forms of one name, elections use only one form. A holder of the other form keeps the
-role until it gives the role back, and nobody is elected meanwhile. Nodes of earlier versions still hold a
+role until it releases the role, and nobody is elected meanwhile. Nodes of earlier versions still hold a
 separate election for each form.
 
 New names must have no invisible characters. An existing role that has such a character is found by its

@@ -1,6 +1,6 @@
-"""Decides which record of the electorate comes next: the phases READ to ACCEPT of `reconfiguration.py`.
+"""Decides which membership record comes next: the phases READ to ACCEPT of `reconfiguration.py`.
 
-This is classic Paxos on the electorate's register, with one decision in each epoch.
+This is classic Paxos on the membership register, with one decision in each epoch.
 """
 
 from polity_cli.consensus import epochs, tally
@@ -26,7 +26,7 @@ def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec
 
 
 def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Handle a reply that shows a voter's register of the electorate."""
+    """Handle a reply that shows a voter's membership register."""
     if change.phase not in (Phase.READ, Phase.PREPARE, Phase.ACCEPT):
         return Step(change)
     states = dict(change.proposal.states)

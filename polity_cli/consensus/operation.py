@@ -1,4 +1,4 @@
-"""An operation on a role: its order, its state while it runs, and its outcome."""
+"""Defines the request (`Order`), the running state and the outcome of an operation on a role."""
 
 from enum import Enum
 from typing import NamedTuple
@@ -71,7 +71,7 @@ class RetryTiming(NamedTuple):
     reads: int = 3
 
     def for_answers_after(self, answer_s: float) -> "RetryTiming":
-        """The pace for voters that need `answer_s` to reply; pass 0 if that time is not known.
+        """The timing for voters that need `answer_s` to reply; pass 0 if that time is not known.
 
         A hook starts a process for each request, so resending too early only makes busy voters busier.
         """
@@ -99,7 +99,7 @@ class Order(NamedTuple):
       role.
     - `released` means that the holder itself recalls, and that none of its commands for the role still run.
     - A `final` recall supersedes all earlier operations of its node, so that none can take effect later.
-    - `reason` is a comment for people, stored with the tenure.
+    - `reason` is a free-text comment, stored with the tenure.
 
     An election with a `slot` is won only if that slot comes after all used slots. The election then uses the
     slot, unless `spares_slot` is set. A recall with `spares_slot` frees the slot that the tenure has used.
@@ -150,7 +150,7 @@ class Proposer(NamedTuple):
     """The state of an operation on a role; see `proposer.py`.
 
     - `alive` are the voters that Serf shows alive.
-    - `base` is the vacancy that the candidate stands on, and `stood` the candidate's tenure in the fast
+    - `base` is the vacancy that the candidate wants to fill, and `stood` the candidate's tenure in the fast
       round.
     - `proposal` is the tenure that was sent last, and `verdict` is reported if `proposal` is chosen.
     - `states` has the newest state of each voter that replied in this phase, sorted by voter.

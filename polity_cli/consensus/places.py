@@ -1,12 +1,13 @@
-"""Places in the queue of runs that stand by for a role.
+"""Represents the queue of processes that are waiting for a role. A `Place` is one entry in it.
 
-A place is a lease (`Renew`) on a name that no role can have, because it starts with a control character. So
-voters of earlier versions store places too. The term of the lease is the place's ticket. Tickets are even,
-and a waiter leaves with the next odd term and no time.
+A place is stored as a lease (`Renew`), so that voters of earlier versions store it too. Its name starts with
+a control character and cannot collide with a role. The term of the lease is the place's ticket number.
+Tickets are even; a waiter leaves by writing the next odd term with a duration of zero.
 
-The queue only decides when a run stands for its role. A wrong queue costs time or order, never safety.
+The queue only determines when a process requests the role. An incorrect queue affects latency and fairness,
+but never safety.
 
-A standby whose `only_if` fails has no place. It leaves a note in a second queue, which nobody serves.
+A standby whose `only_if` fails has no place. It records the reason in a second, purely informational queue.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""The proposer: an election, a recall, a transfer or a query, as a state machine (see `machine.py`).
+"""Implements the Paxos proposer for elections, recalls, transfers and queries (see `machine.py`).
 
     READ     reads the role from a quorum; a settled tenure may already be the answer
     STAND    only in the first attempt of an election: asks for votes in the fast round, and for promises
@@ -13,13 +13,14 @@
 An operation READs first if the local ledger shows nothing to do, or if Serf shows too few voters alive: votes
 without a quorum stay on record, and another operation may complete them later, whereas nothing of an
 operation that has only read can take effect. Forgetting always READs first, so that an unknown role stays
-unknown. A *final* recall, by which `polity run` gives back what a killed run left held, always goes through
-ACCEPT, which supersedes that run's elections in doubt.
+unknown. A *final* recall, by which `polity run` releases a role that a killed process left held, always goes
+through ACCEPT, which supersedes that process's undecided elections.
 
 A ballot's round is at least the time of day in milliseconds. So a candidate whose ledger missed a term still
-outbids that term's ballot, and learns that its stand was in vain. A wrong clock may cost an UNKNOWN.
+outbids that term's ballot, and learns that its fast-round proposal has lost. A wrong clock may cause an
+UNKNOWN outcome.
 
-The outcome is always true, because:
+The reported outcome is always correct, because:
 
 - A verdict other than UNKNOWN is reported only if it is certain: a quorum accepted the result (ACCEPT), a
   fast quorum voted for the result (STAND), a quorum replied NO (STAND), or the states of a quorum settle the
@@ -94,7 +95,7 @@ def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomn
     """Continue in a newer electorate with a new attempt.
 
     Replies of the old epoch no longer count. A proposal of the old epoch may still take effect until its
-    voters have left that epoch, and the change of the electorate may carry the proposal over.
+    voters have left that epoch, and the membership change may carry the proposal over.
     """
     pending = verdicts.pending_terms(op)
     op = op._replace(

@@ -1,4 +1,4 @@
-"""Quorum rules, and the sizes of the quorums among n voters.
+"""Defines quorum rules, and computes the classic quorum q and the fast quorum f for n voters.
 
 All safety arguments use two facts. Any two classic quorums share a voter: 2q > n. Any classic quorum and any
 two fast quorums share a voter: 2f + q > 2n (Lamport, Fast Paxos, 2006). A rule that violates the first
@@ -29,9 +29,14 @@ class QuorumRule(NamedTuple):
 
 
 def QuorumPercentage(share: float, min_votes: int) -> QuorumRule:
-    """A rule that needs more than `share` (0 to 1) of the voters, and at least `min_votes`.
+    """Return a quorum rule. `QuorumPercentage(p, m)(n)` is `max(m, min(n, floor(n * p) + 1))`.
 
-    `QuorumPercentage(p, m)(n)` is max(m, min(n, floor(n * p) + 1)). Raises BadInput.
+    Args:
+        share: A quorum needs more than this fraction of the voters, from 0 to 1.
+        min_votes: The smallest quorum, whatever the number of voters.
+
+    Raises:
+        BadInput: An argument is out of range.
     """
     if not 0 <= share <= 1:
         raise BadInput(
@@ -45,7 +50,7 @@ def QuorumPercentage(share: float, min_votes: int) -> QuorumRule:
 
 
 SimpleMajority = QuorumPercentage(0.5, 3)
-"""50 % + 1 of the voters, at least 3."""
+"""The quorum rule that requires more than half of the voters, and at least 3."""
 
 
 def classic_quorum(population: int, rule: QuorumRule) -> int:

@@ -1,4 +1,4 @@
-"""A change of the electorate by joint consensus, as a state machine (see `machine.py`).
+"""Changes the set of voters by joint consensus, as a state machine (see `machine.py`).
 
     stable record ──► joint record ──► stable record of the new voters
        PREPARE          LIST              PREPARE
@@ -8,7 +8,7 @@
        ENTER                              ENTER
 
     READ     no change is wanted: checks that a quorum knows of no newer electorate and no unfinished change
-    PREPARE  collects promises for the electorate's register in the current epoch
+    PREPARE  collects promises for the membership register in the current epoch
     LEARN    fetches a record that a voter accepted earlier; it may be chosen, so it is proposed again
     OFFER    sends the proposed record to the voters
     ACCEPT   asks the voters to accept the record as the next record; a quorum of acceptances chooses it
@@ -20,7 +20,7 @@
              quorum of the old voters (`lease_list.py`)
     LEASE    records those leases with both quorums. If voters of earlier versions stay silent in SURVEY or
              here, it records for all roles the longest time that LIST has found
-    YIELD    another node is changing the electorate: backs off for a random time, then PREPAREs
+    YIELD    another node is changing the membership: backs off for a random time, then PREPAREs
              (or LISTs again, for the sake of an old horizon: `horizon.py`)
     DONE     has an outcome
 
@@ -31,14 +31,15 @@ again, and the change is correct without it.
 
 Why two quorums can never decide independently of each other:
 
-- In each epoch the electorate's register decides one successor, by quorums of that epoch's record. So an
+- In each epoch the membership register decides one successor, by quorums of that epoch's record. So an
   epoch number names one record.
 - A record is used, passed on and entered only if it is known to be chosen.
-- A decision in the joint epoch needs quorums of both rolls. When LIST is complete, a quorum of the old voters
-  has entered the joint epoch and no longer takes part in older epochs. So everything that was or may still be
-  decided in the old epoch has left a trace, at least a promise, with one of the listing voters. CARRY then
-  decides the role at a higher ballot. The old votes are judged by the old roll (`tally.current_of`), and
-  nothing older can be decided afterwards. The new voters alone then know everything that was ever decided.
+- A decision in the joint epoch needs quorums of both voter sets. When LIST is complete, a quorum of the old
+  voters has entered the joint epoch and no longer takes part in older epochs. So everything that was or may
+  still be decided in the old epoch has left a trace, at least a promise, with one of the listing voters.
+  CARRY then decides the role at a higher ballot. The old votes are judged by the old voter set
+  (`tally.current_of`), and nothing older can be decided afterwards. The new voters alone then know everything
+  that was ever decided.
 - Voters keep their accepted tenures in later epochs, where a different set of voters may be enough to choose
   such a tenure. Therefore CARRY also recovers what a new voter accepted at a classic ballot. Fast votes
   expire with the joint epoch that follows the epoch of the vote (`acceptor.on_entering`).
@@ -49,7 +50,7 @@ of them answers in SURVEY, after it has entered the joint epoch. A lease of the 
 anyway. A voter counts a lease that is handed on from its arrival, so the lease can only become longer.
 
 Any node can run all these phases, several nodes can run them at once, and each node may crash at any step:
-the electorate's register shows the next node what to complete. Elections continue meanwhile.
+the membership register shows the next node what to complete. Elections continue meanwhile.
 """
 
 from collections.abc import Collection

@@ -1,4 +1,4 @@
-"""A change of the electorate: its phases, its state while it runs, and its outcome."""
+"""Defines the phases, the running state and the outcome of a membership change."""
 
 from enum import Enum
 from typing import Any, NamedTuple
@@ -59,7 +59,7 @@ class ReconfigurationVerdict(Enum):
 
 
 class ReconfigurationOutcome(NamedTuple):
-    """The result of a change of the electorate.
+    """The result of a membership change.
 
     `electorate` is the newest record known to be chosen. `may_take_effect` means that a proposed record is or
     may be chosen, but is not known to be in force. `carried` are the roles that were decided again, without
@@ -155,9 +155,9 @@ class Roles(NamedTuple):
 
 
 class Reconfiguration(NamedTuple):
-    """The state of a change of the electorate; see `reconfiguration.py`.
+    """The state of a membership change; see `reconfiguration.py`.
 
-    `electorate` is the record of the current epoch. `target` is the wanted roll; without a target the
+    `electorate` is the record of the current epoch. `target` is the wanted voter set; without a target the
     operation only completes a change in progress. `message_bytes` limits the size of a message about several
     roles; 0 means one message for each role. `highest_round` is the highest round that is known to be
     promised for the electorate.
@@ -225,7 +225,7 @@ class Reconfiguration(NamedTuple):
 
     @property
     def is_as_wanted(self) -> bool:
-        """True if the current electorate already has the wanted roll."""
+        """True if the current electorate already has the wanted voter set."""
         return self.target in (None, self.electorate.current)
 
     def has_successor(self, state: m.State) -> bool:

@@ -1,4 +1,4 @@
-"""The messages of each phase of a change of the electorate, and the transitions between the phases."""
+"""Builds the messages for each phase of a membership change, and moves between the phases."""
 
 from polity_cli.consensus import carry_over, epochs, horizon, lease_list
 from polity_cli.consensus import messages as m
@@ -93,7 +93,7 @@ def _offer_once(change: Reconfiguration, send: tuple[m.Query, ...]) -> Step[Reco
 
 
 def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
-    """Wait for another node that is changing the electorate."""
+    """Wait for another node that is changing the membership."""
     low, high = _YIELD_S
     # Each PREPARE outbids the other nodes. A growing back-off lets one coordinator finish.
     wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.proposal.attempts - 1), _LONGEST_YIELD)

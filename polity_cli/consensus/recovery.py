@@ -7,7 +7,7 @@ Suppose q or more voters have promised B, and k is the highest ballot at which a
 - k is fast: the votes may be split among candidates. A tenure can have been chosen at k only if its votes
   among these voters, plus one vote for every other voter, reach the fast quorum f. Because 2f + q > 2n, at
   most one tenure passes this test, and that tenure is current. If no tenure passes, the vacancy that all the
-  candidates stood on is current.
+  candidates wanted to fill is current.
 
 Two shortcuts look right, but can elect two nodes if n >= 4: picking any of the votes, and assuming that the
 other voters did not vote.
@@ -24,7 +24,7 @@ def recover(promises: Mapping[bytes, State | Register], roll: VoterSet) -> Tenur
     """The current tenure, from the states of voters that have promised the same ballot.
 
     The promised ballot must be above every ballot that these voters accepted. `promises` maps voter ids to
-    states. In a joint epoch, pass the old roll and its voters.
+    states. In a joint epoch, pass the old voter set and its voters.
     """
     highest = max(state.accepted for state in promises.values())
     accepted = [state.tenure for state in promises.values() if state.accepted == highest]

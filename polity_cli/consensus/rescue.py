@@ -1,18 +1,18 @@
-"""Makes one voter the only voter of a new polity, after the majority of the old polity is lost for good.
+"""Rebuilds a cluster from one surviving voter, after the majority of its voters is permanently lost.
 
-Without a majority there is never a quorum again, and a change of the electorate also needs a quorum of the
-old voters. Only a person can know that the lost voters will not return. So a rescue is not a step of the
-protocol. It is a founding by one voter, which takes over what its ledger holds of the old polity.
+Without a majority there is never a quorum again, and a membership change also needs a quorum of the
+old voters. Only an operator can know that the lost voters will not return. So a rescue is not a step of the
+protocol. It is a bootstrap by one voter, which takes over what its ledger holds of the old cluster.
 
 Decisions that only the lost voters knew may be lost, because this voter need not have been in the last
-quorum. But terms must still grow, and the two polities must be distinguishable:
+quorum. But terms must still grow, and the two clusters must be distinguishable:
 
-- The polity gets a new id. If the lost voters do return, they may form a quorum of the old polity, which
-  nobody can prevent. But voters of one polity refuse the messages of the other, and an operation that gets
+- The cluster gets a new id. If the lost voters do return, they may form a quorum of the old cluster, which
+  nobody can prevent. But voters of one cluster refuse the messages of the other, and an operation that gets
   replies from both stops and names them (TwoPolities). With the old id, two different records would have the
   same name, and nodes would follow both.
 - The voter gets a new id, and a copy of its old ledger is kept. If the copy is restored, it is the voter of
-  the old polity, not a second voter of the new polity.
+  the old cluster, not a second voter of the new cluster.
 - This voter, now a quorum by itself, decides every role in its ledger once more: the newest known tenure, at
   a ballot above all ballots that the voter has seen. The newest tenure is the tenure accepted at the highest
   ballot, confirmed or not. Even if that tenure was never decided, it is as good a choice as any, because no
@@ -20,13 +20,13 @@ quorum. But terms must still grow, and the two polities must be distinguishable:
 - Terms jump by far more than the number of terms that can have passed unseen. A term is a fencing token:
   storage refuses every term below the highest term that it has seen. The lost majority may have filled a role
   several times without this voter. If the next tenure simply had the next number, a term could be issued
-  twice, and storage could not distinguish the two holders. With the jump, every term of the new polity is
-  above every term of the old polity. So the next holder fences off any holder that is unknown here, and
-  everything that the old polity does if it returns.
+  twice, and storage could not distinguish the two holders. With the jump, every term of the new cluster is
+  above every term of the old cluster. So the next holder fences off any holder that is unknown here, and
+  everything that the old cluster does if it returns.
 - A role without any trace in this ledger would still start at term 1. An operator who knows of such a role
   names it, and the role becomes vacant in a term that is high enough.
 
-Ballots need no such care, because ballots of the old polity mean nothing in the new polity. They grow
+Ballots need no such care, because ballots of the old cluster mean nothing in the new cluster. They grow
 nevertheless, so that they stay comparable.
 """
 
@@ -53,7 +53,7 @@ PROMISED = "promised"
 class Rescue(NamedTuple):
     """The content of the new ledger.
 
-    `me` has entered `electorate`, whose bytes are `record`. `registers` has the electorate's register, and
+    `me` has entered `electorate`, whose bytes are `record`. `registers` has the membership register, and
     the register of each role by name.
     """
 
@@ -84,7 +84,7 @@ def rescue(
     rng: Randomness,
     codec: Codec,
 ) -> Rescue:
-    """The ledger of a new polity with the voter of `node` alone, and the roles in `registers` and `also`."""
+    """The ledger of a new cluster with the voter of `node` alone, and the roles in `registers` and `also`."""
     voter, polity, claim, proposer = (rng.id() for _ in range(4))
     electorate = first_record(polity, [Enrolled(voter, node)], QuorumPercentage(0.5, 1))
     data = codec.encode_record(electorate)
@@ -98,7 +98,7 @@ def rescue(
     decided = {
         role: _decided(role, register, ballot, claim, jump) for role, register in sorted(roles.items())
     }
-    # The same register as after a normal founding.
+    # The same register as after a normal bootstrap.
     founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
     if known != ZERO:  # the terms of forgotten roles jump too
         above = horizon.at(known.round, horizon.term_of(known) + jump + jump % 2)

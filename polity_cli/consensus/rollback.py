@@ -22,10 +22,10 @@ if a request carries a number above its own, or a number that is missing from th
 voter saves that fact, and takes no further part in anything. This check is also safe for a voter that was
 never rolled back: each number in a request was on that voter's disk before the request was sent.
 
-A voter that was found rolled back is refused for good, even once its serial number exceeds the known number,
-because it cannot recover the promises that it has lost. Restoring the newer ledger does not help either: the
-newer ledger lacks what the older ledger has promised meanwhile. The remedy is a new ledger, which is a new
-voter.
+A voter that was found rolled back is refused permanently, even once its serial number exceeds the known
+number, because it cannot recover the promises that it has lost. Restoring the newer ledger does not help
+either: the newer ledger lacks what the older ledger has promised meanwhile. The remedy is a new ledger, which
+is a new voter.
 
 A rollback is detected only if some node had seen a higher serial number.
 """

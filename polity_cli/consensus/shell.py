@@ -1,7 +1,7 @@
-"""Names of roles and nodes in the commands that hints suggest.
+"""Quotes role and node names for the commands that hints suggest.
 
-Other users choose these names, and root pastes the commands. So a name must become neither code nor an
-option.
+Any user can choose these names, and root may paste the commands, so a name must never be interpreted as shell
+code or as an option.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Slots: occasions, such as the times of a cron line, for each of which a role is filled once.
+"""Validates and orders slots. A slot is an occasion, such as a cron time, for which a role is won only once.
 
 A tenure carries the newest slot for which the role was ever filled, and so does a vacancy. A candidate wins
 only if its slot comes after that newest slot. So each slot is used once, by the node that was decided first,

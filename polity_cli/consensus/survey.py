@@ -1,4 +1,4 @@
-"""A survey: a request that a quorum must answer, such as for the list of roles. It changes no role."""
+"""Sends a request that a quorum must answer but that changes no role, for example to list the roles."""
 
 from collections.abc import Callable, Collection
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""Counts votes: what follows from the voters' replies to one attempt.
+"""Counts votes, and determines what the replies to one attempt prove.
 
 Each function takes the newest state of each voter, all in reply to the same attempt, and returns only what
 these states make certain. If nothing is certain, the function returns None or False. A voter that has not
@@ -153,7 +153,7 @@ def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
 
 
 def vote_of(message: RoleQuery, state: State) -> str:
-    """A voter's response to a message, in a word for people; empty for a read."""
+    """A voter's response to a message, as one word for display; empty for a read."""
     match message:
         case Stand(base=base, tenure=tenure, ballot=ballot):
             if votes({b"": state}, base, tenure):

@@ -1,4 +1,4 @@
-"""Tenures, which are the values in a role's register, and the names that a role may have.
+"""Defines `Tenure`, the value stored in a role's register, and validates role names.
 
 The chosen tenures of a role form a chain: vacant term 0, held term 1, vacant term 2, and so on. Each tenure
 names the claim of its predecessor (`after`), so that a late operation can find out who had the previous term.
@@ -40,13 +40,16 @@ PAUSED = "(paused)"
 class Tenure(NamedTuple):
     """A period in which one node holds a role, or the role is vacant.
 
-    `term` is the fencing token, `holder` a node name or None, and `claim` the id of the operation that made
-    the tenure. `after` starts with the claim of the previous tenure. In a tenure with a holder, the `after`
-    of the previous vacancy follows. `released` marks a vacancy that the holder itself made after its commands
-    for the role had stopped, and also the tenure that fills such a vacancy.
-
-    `slot` is the newest slot that was ever used, and `after_slot` the newest slot before this tenure. The two
-    may become different after the tenure was decided, just before its command starts.
+    Attributes:
+        term: The fencing token. It increases with each change of the role.
+        holder: The name of the node, or None if the role is vacant.
+        claim: The ID of the operation that created the tenure.
+        after: The claim of the previous tenure. If there is a holder, the previous vacancy's `after` follows.
+        released: True for a vacancy that the holder created after its commands had stopped, and for the
+            tenure that fills such a vacancy.
+        slot: The newest slot that the role has used. It can advance after the tenure is decided, just before
+            its command starts.
+        after_slot: The newest slot before this tenure.
     """
 
     term: int
@@ -72,12 +75,12 @@ class Tenure(NamedTuple):
 
     @property
     def is_leased(self) -> bool:
-        """True if the holder is a run that other runs may depose once its lease is over."""
+        """True if another node may take the role over once the holder's lease has expired."""
         return self.holder is not None and self.claim.startswith(LEASED)
 
     @property
     def is_pinned(self) -> bool:
-        """True for the work lock of a pinned service. To earlier versions it is any lock without a lease."""
+        """True for the work lock of a pinned service. Earlier versions see a lock that never expires."""
         return self.holder is not None and self.claim.startswith(PINNED)
 
     @property
@@ -143,7 +146,7 @@ class Tenure(NamedTuple):
 
 
 VACANT = Tenure(0, None, b"")
-"""The tenure of a role for which nobody ever stood."""
+"""The tenure of a role that has never had an election."""
 
 
 def forgetting_claim(claim: bytes) -> bytes:
@@ -221,5 +224,5 @@ def usable_reason(reason: str) -> str:
 
 
 def is_joint_epoch(epoch: int) -> bool:
-    """True if the electorate's record of this epoch is a joint record."""
+    """True if the membership record of this epoch is a joint record."""
     return epoch > 0 and epoch % 2 == 0

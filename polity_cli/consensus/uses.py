@@ -1,9 +1,9 @@
-"""What a role is for, as its runs have recorded it: a service, a job or a lock.
+"""Records whether a role is used for a service, a job or a lock.
 
-A record is the *name* of a register, which has the role's hash and the description. No node ever holds that
-register, so all versions leave it out of their lists, and changes of the electorate carry it over like any
-role. Its vacancy uses the slots 1, 2, 3 and so on, and the record is in force while that number is odd. No
-decision about a role depends on a record.
+The record is encoded in the *name* of a register, as the role's hash and a description. No node ever holds
+that register, so all versions omit it from their lists, and membership changes copy it like any role. The
+register's slot serves as a counter, and the record is active while the counter is odd. No election depends on
+a record.
 
 A tombstone would be hidden too, but would make coordinators of commit 290e780 raise a horizon.
 """

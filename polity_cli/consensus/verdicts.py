@@ -1,4 +1,4 @@
-"""What the current tenure of a role means for an operation, and which tenure the operation proposes next.
+"""Determines an operation's result from the role's current tenure, or else the tenure to propose next.
 
 An abandoned attempt may still take effect. So the operation keeps the lowest and the highest term that such
 attempts proposed (`pending`), and uses one claim for all attempts, by which it recognises its own success. If
@@ -26,7 +26,7 @@ DONE = {
 
 
 def local_vacancy(local: Register | None) -> Chosen | None:
-    """The vacancy that a candidate can stand on according to its node's own ledger, if there is one.
+    """The vacancy that a candidate can fill according to its node's own ledger, if there is one.
 
     The vacancy must be accepted at a classic ballot, with nothing newer confirmed.
     """

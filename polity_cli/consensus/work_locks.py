@@ -1,7 +1,7 @@
-"""The role of a tie says who *should* run. Its *work lock* says where the work *may still be*.
+"""Names the work locks. A role says where a service should run; its work lock, where it may still be running.
 
-The lock is an ordinary role, which users can neither list nor change. Its tenure has the mark of a run if the
-lock lapses with its lease. With `--fence manual` the tenure lacks that mark, like a tenure of `--keep`.
+The lock is an ordinary role that users cannot list or change. If it expires with its lease, its tenure has
+the `LEASED` prefix. With `--fence manual` it has no such prefix and never expires, like a role from `--keep`.
 """
 
 import hashlib

@@ -1,1 +1,1 @@
-"""The parts behind `Polity` (`api.py`)."""
+"""Implements the objects that `Polity` (`api.py`) returns, and its access to the cluster."""

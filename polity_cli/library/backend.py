@@ -1,4 +1,4 @@
-"""What a `Polity` needs from outside of its process. `polity_cli.testing` has a second backend, in memory."""
+"""Gives a `Polity` access to the cluster. `polity_cli.testing` substitutes an in-memory backend."""
 
 import logging
 import threading

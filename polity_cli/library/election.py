@@ -1,4 +1,4 @@
-"""The library's elections, and the future that they and other changes of a role return."""
+"""Runs the library's elections, and defines the future that all changes of a role return."""
 
 import asyncio
 from collections.abc import Callable, Generator

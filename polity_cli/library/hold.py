@@ -1,7 +1,7 @@
-"""`Hold`: a block of Python that works under a role, by the steps of `polity run` (`run/lifecycle.py`).
+"""Implements `Hold`, a distributed lock that follows the same steps as `polity run` (`run/lifecycle.py`).
 
-A signal handler may raise an exception between any two instructions of the program's thread. So that thread
-takes no step itself: it starts a thread that wins the role, later one that ends the hold, and waits for them.
+A signal handler can raise an exception between any two instructions of the caller's thread. The role is
+therefore acquired and released in separate threads, and the caller only waits for them.
 """
 
 import asyncio
@@ -61,18 +61,20 @@ _open_holds: "set[Hold]" = set()
 
 @checks_types
 class Hold:
-    """A role for the length of a `with` or `async with` block; `Polity.hold` makes it. It is used once.
+    """A distributed lock for one `with` or `async with` block. Create it with `Polity.hold`, and use it once.
 
-    No other block and no `polity run` works under the role meanwhile, on any node, unless this block ignores
-    a loss. A block learns of a loss by `wait`, `check`, `valid`, `lost` or `on_loss`. An `async with` block
-    is cancelled too. Leaving the block gives the role back, and raises RoleLost if the role was lost and no
-    other exception is under way.
+    The role can be lost, for example in a network partition, and the block must then stop. Use `wait`,
+    `check`, `valid`, `lost` or `on_loss` to find out. An `async with` block is also cancelled. As long as the
+    block stops in time, no other hold or `polity run` command for the role overlaps with it.
 
-    The cancellation stops neither `asyncio.to_thread` nor tasks that the block has started, so these may run
-    beside the successor. For work in a thread, enter a plain `with` block in that thread.
+    Leaving the block releases the role. If the role was lost, it raises `RoleLost`, unless another exception
+    is already propagating.
 
-    If the process freezes, other nodes take over after the lease. On its own node only another block does so,
-    never `polity run`, and only if the frozen hold has recorded its first lease.
+    Cancellation does not stop `asyncio.to_thread` or tasks that the block started, so they can overlap with
+    the next holder. To work in a thread, use a plain `with` block in that thread.
+
+    If the process freezes, another node takes over when the lease expires. On the same node, only another
+    hold can take over, not `polity run`, and only if the frozen hold had recorded its first lease.
     """
 
     def __init__(
@@ -138,7 +140,7 @@ class Hold:
         return self._validity.lost
 
     def wait(self, seconds: float | None = None) -> bool:
-        """Sleep for `seconds`, or without end. Returns False as soon as the role is lost or given back."""
+        """Sleep for `seconds`, or indefinitely. Returns False as soon as the role is lost or released."""
         if self.valid:
             self._validity.over.wait(inf if seconds is None else seconds)
         return self.valid
@@ -149,26 +151,31 @@ class Hold:
             raise self._loss()
 
     def on_loss(self, callback: Callable[[], object]) -> None:
-        """Call `callback` once at a loss, in a thread of polity; at once if it is lost already."""
+        """Call `callback` once in a background thread when the role is lost, or now if it already is."""
         self._validity.on_loss(callback)
 
     def acquire(self) -> Self:
-        """Wait for the role, as entering the block does. For frameworks with a start and a stop hook.
+        """Wait for the role and return this hold. Use this where a `with` block is not possible.
 
-        Raises LostElection or Busy if the role cannot be had in time, SlotTaken, NotFit, ElectionAborted if
-        `release` is called or the `Polity` is closed, and the errors of an election.
+        Raises:
+            LostElection: Another node held the role until the timeout.
+            Busy: Another process or hold on this node did so.
+            SlotTaken: The slot has already been used.
+            NotFit: This node is drained or not eligible.
+            ElectionAborted: `release` was called, or the `Polity` was closed.
+            PolityError: Any other error of an `Election`.
         """
         self._check_new(None)
         return self._enter()
 
     def release(self) -> None:
-        """Give the role back, as leaving the block does. Call this only after the work has stopped.
+        """Release the role. Call this only after the protected code has stopped.
 
-        This also ends the wait of an `acquire`, or of a later one. Any thread and any signal handler may call
-        it, and more than once. A failure is logged, and left to this node's voter.
+        It also aborts a current or later `acquire`. You can call it repeatedly, from any thread or signal
+        handler. If the release fails, the error is logged and this node's voter completes it later.
 
-        If another thread or task is inside the block, this is a loss for that block, which gives the role
-        back when it ends. A signal handler counts as the code that it interrupts.
+        If another thread or task is inside the `with` block, it is notified of a loss, and releases the role
+        when it exits. A signal handler counts as part of the code that it interrupts.
         """
         if self._settle(starts=False) and self._has_exit and not (self._is_leaving or self._is_own_call()):
             self._validity.lose("another thread or task has called `release`")

@@ -1,6 +1,6 @@
-"""`Standby`: waits for a role in the background, works while it has the role, and then waits again.
+"""Implements `Standby`, which waits for a role in the background and runs a service while it holds it.
 
-This module uses only the public interface of `Hold`, so the fake of `polity_cli.testing` has standbys too.
+It uses only the public interface of `Hold`, so it also works with the fake in `polity_cli.testing`.
 """
 
 import asyncio
@@ -41,20 +41,20 @@ _working_for: "contextvars.ContextVar[Held | None]" = contextvars.ContextVar("po
 
 
 class Held:
-    """The role, as the work of a `Standby` sees it. Unlike a `Hold`, it cannot give the role back.
+    """The handle that tells a `Standby`'s service whether it may keep running.
 
-    For the work, the closing of its standby counts as a loss.
+    Unlike a `Hold`, it cannot release the role. Closing the standby counts as losing the role.
     """
 
     def __init__(self, hold: Hold, log: Callable[[], logging.Logger]) -> None:
         self.role = hold.role
         """The name of the role; with `max`, that of the seat."""
         self.term = hold.term
-        """The fencing token, which no other work has."""
+        """The fencing token, which is unique to this holder."""
         self.seat = hold.seat
         """The number of the seat, from 1 to `max`."""
         self.lost = threading.Event()
-        """Set when the work must stop."""
+        """Set when the service must stop."""
         self._hold, self._log = hold, log
         self._since_s = monotonic()
         self._told: futures.Future[None] = shared_future()
@@ -62,24 +62,24 @@ class Held:
 
     @property
     def valid(self) -> bool:
-        """Whether the work may go on. Each access reads the clock."""
+        """Whether the service may keep running. Each access reads the clock."""
         return self._hold.valid and not self.lost.is_set()
 
     def wait(self, seconds: float | None = None) -> bool:
-        """Sleep for `seconds`, or without end. Returns False as soon as the work must stop."""
+        """Sleep for `seconds`, or indefinitely. Returns False as soon as the service must stop."""
         if self.valid:
             self.lost.wait(seconds)
         return self.valid
 
     def check(self) -> None:
-        """Raise RoleLost if the work must stop."""
+        """Raise `RoleLost` if the service must stop."""
         self._hold.check()
         if self.lost.is_set():
             why = "its standby was closed"
             raise RoleLost(f"{self.role} (term {self.term}) was lost: {why}", why=why)
 
     def on_loss(self, callback: Callable[[], object]) -> None:
-        """Call `callback` once when the work must stop, in a thread of polity; at once if it must already."""
+        """Call `callback` once in a background thread when the service must stop, or now if it must."""
 
         def call(_: object) -> None:
             try:
@@ -90,7 +90,7 @@ class Held:
         self._told.add_done_callback(call)
 
     async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
-        """Like `asyncio.to_thread`, but a cancellation waits for the thread, so the role outlasts it."""
+        """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
         call = partial(contextvars.copy_context().run, function, *args, **kwargs)
         thread = asyncio.get_running_loop().run_in_executor(None, call)
         try:
@@ -118,21 +118,23 @@ class _NotAwaited(BadInput):
 
 
 class Standby:
-    """Waits for a role in the background, and works while it has the role; `Polity.standby` makes it.
+    """Runs a service whenever this process holds a role. Create it with `Polity.standby`.
 
-    At a loss it stops the work, gives the role back when the work has ended, and waits again. Leaving a
-    `with` or `async with` block closes it, and so do `Polity.close` and the end of the main thread.
+    When the role is lost, the standby stops the service, releases the role and waits for it again. It is
+    closed when its `with` or `async with` block exits, when the `Polity` is closed, or when the main thread
+    exits.
 
-    - Work that raises or returns by itself has failed. The standby logs that, gives the role back, and lets
-      other nodes go first: it pauses for 1 s, and for up to 30 s after further failures. It also pauses
-      after an error of this node, such as a full disk.
-    - `stop` is called after each `start`, unless `start` raises, which must clean up itself.
-    - If `stop` raises, the work may still run. So the standby ends, and does not give the role back before
-      the process exits; but after a loss, the successor waits only for the lease. `close` and `wait` raise
-      the error.
-    - Work that ignores a loss runs beside its successor once the lease is over, unless `kill` is set.
-    - Cancelling a coroutine stops neither `asyncio.to_thread` nor `asyncio.create_task`, which may then run
-      beside the successor. Use `held.to_thread` and an `asyncio.TaskGroup`.
+    - If `work` raises or returns by itself, the standby logs the failure and releases the role. It then waits
+      1 second, or up to 30 after repeated failures, so that another node can take over. It also waits after a
+      local error such as a full disk.
+    - `stop` is called after each successful `start`. A `start` that raises must clean up after itself.
+    - If `stop` raises, the service may still be running. The standby then shuts down but keeps the role until
+      the process exits, and `close` and `wait` raise the error. If the role was already lost, the next holder
+      waits only for the lease.
+    - A service that ignores a loss overlaps with the next holder once the lease expires, unless `kill` is
+      set.
+    - Cancelling a coroutine does not stop `asyncio.to_thread` or `asyncio.create_task`. Use `held.to_thread`
+      and `asyncio.TaskGroup` instead.
     """
 
     def __init__(
@@ -165,14 +167,14 @@ class Standby:
 
     @property
     def held(self) -> Held | None:
-        """The role while this standby may work under it; otherwise None."""
+        """The `Held` handle while the service may run, and otherwise None."""
         held = self._held
         return held if held is not None and held.valid else None
 
     def wait(self, seconds: float | None = None) -> bool:
-        """Wait until the standby has ended, and raise the error that has ended it, if any.
+        """Wait until the standby has shut down, and raise the error that caused that, if any.
 
-        Returns False if `seconds` pass first. A coroutine uses `await standby`.
+        Returns False if `seconds` pass first. In a coroutine, use `await standby` instead.
         """
         if self._can_wait():
             futures.wait([self._ended], seconds)
@@ -187,12 +189,12 @@ class Standby:
         return True
 
     def close(self, timeout_s: float | None = None) -> bool:
-        """Stop the work or the wait, and return True once the role is given back. Raises like `wait`.
+        """Stop the service or stop waiting, and return True once the role is released. Raises like `wait`.
 
-        Returns False after `timeout_s`; the role then stays held until the work has ended. It also returns
-        False, at once, in the work itself, in its event loop and after a fork.
+        After `timeout_s` it returns False, and the role stays held until the service has stopped. It returns
+        False immediately when called from the service itself, from its event loop, or after a fork.
 
-        A signal handler, and a thread whose end the work or `stop` waits for, must not wait: use `close(0)`.
+        Use `close(0)` in a signal handler, and in a thread that the service or `stop` waits for.
         """
         self._ask_to_stop()
         if not self._can_wait():

@@ -1,6 +1,7 @@
-"""Drives the `Holder` of a block of Python, from any thread.
+"""Tracks whether a `Hold` is still valid, using the same `Holder` rules as `polity run`.
 
-A block cannot be stopped, so it is told; or its process is killed.
+Python code cannot be stopped from outside, so the program is notified when it loses the role. With
+`kill=True`, its process is killed if it does not stop in time.
 """
 
 import logging

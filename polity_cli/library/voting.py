@@ -1,4 +1,4 @@
-"""The thread in which a program votes for its node."""
+"""Runs a voter in a background thread, for programs that use `Polity.connect`."""
 
 import logging
 import threading

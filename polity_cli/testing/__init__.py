@@ -1,10 +1,10 @@
-"""Clusters for the tests of programs. Inside their `with` block, `Polity()` is on the node n1.
+"""Provides clusters for testing programs that use polity. Inside the `with` block, `Polity()` is on node n1.
 
     with FakeCluster() as cluster:
         cluster.grant("scheduler", "n2")
 
-`FakeCluster` needs no Serf, and runs on any system. `AgentCluster` runs real agents.
-`fixtures.py` has both for pytest.
+`FakeCluster` needs no Serf and runs on any system. `AgentCluster` runs real agents. Both are available as
+pytest fixtures in `polity_cli.testing.fixtures`.
 """
 
 from polity_cli.testing.agents import AgentCluster

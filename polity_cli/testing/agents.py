@@ -1,4 +1,4 @@
-"""A founded cluster of real Serf agents and polity agents, on loopback."""
+"""Runs a test cluster of real Serf agents and polity agents on the loopback interface."""
 
 import os
 from unittest.mock import patch
@@ -10,10 +10,11 @@ from polity_cli.testing.cluster import Cluster
 
 
 class AgentCluster(Cluster):
-    """Needs Linux and `serf`. The environment points to n1, for child processes too.
+    """A test cluster of real agents. It needs Linux and `serf`.
 
-    `agents` is the `DevCluster`, whose nodes a test may kill or pause. Without a quorum, a block loses its
-    role only after its grace, and an election may raise OutcomeUnknown.
+    Environment variables point this process and its children to node n1. `agents` is the underlying
+    `DevCluster`, whose nodes a test can kill or pause. Without a quorum, a hold loses its role only after its
+    grace period, and an election may raise `OutcomeUnknown`.
     """
 
     agents: DevCluster

@@ -1,4 +1,4 @@
-"""The holds of the fake. `Hold` itself is the real one; only winning and giving back happen in memory."""
+"""Implements holds for the fake cluster. `Hold` is the real class; only acquiring and releasing are faked."""
 
 from collections.abc import Callable
 from math import inf

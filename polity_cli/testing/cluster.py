@@ -1,4 +1,4 @@
-"""What a test does to a cluster, be it fake or real."""
+"""Defines the operations that a test can perform on both the fake and the real test cluster."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -19,7 +19,9 @@ T = TypeVar("T")
 
 
 class Cluster(ABC):
-    """A founded polity whose voters are the `nodes` n1, n2 and so on. Use it in a `with` block."""
+    """The base class of test clusters, whose voters are the `nodes` n1, n2 and so on. It is a context
+    manager.
+    """
 
     def __init__(self, size: int = 3) -> None:
         if type(size) is not int or size < 3:
@@ -39,13 +41,13 @@ class Cluster(ABC):
         self._cleanup.close()
 
     def connect(self, node: str = "n1") -> Polity:
-        """A `Polity` on this node, which is closed with the cluster."""
+        """Return a `Polity` on the given node. It is closed together with the cluster."""
         if node not in self.nodes:
             raise BadInput(f"there is no node {node!r}", hint=f"the nodes are {', '.join(self.nodes)}")
         return self._cleanup.enter_context(self._connect(node))
 
     def grant(self, role: str, node: str = "n1") -> Tenure:
-        """Have `node` hold `role`. A block on another node loses it; one that waits on `node` starts."""
+        """Give `role` to `node`. A hold on another node loses it, and one waiting on `node` starts."""
         with self.connect(node) as polity:
             while True:
                 try:
@@ -57,7 +59,7 @@ class Cluster(ABC):
                     continue
 
     def revoke(self, role: str) -> Tenure:
-        """Recall `role`. A program that stands again wins it again, unless you `grant` it to another node."""
+        """Recall `role`. A program that retries wins it again, unless you `grant` it to another node."""
         with self.connect() as polity:
             return polity.run_recall_election(role).result()
 
@@ -67,7 +69,7 @@ class Cluster(ABC):
 
     @abstractmethod
     def lose_quorum(self) -> None:
-        """Silence all voters but n1. Operations fail, waiters go on waiting, and blocks lose their roles."""
+        """Disconnect all voters except n1. Operations fail, holds lose their roles, and waiters wait."""
 
     @abstractmethod
     def restore_quorum(self) -> None:

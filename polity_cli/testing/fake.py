@@ -1,4 +1,4 @@
-"""A cluster in memory, behind the real `Polity`."""
+"""Implements an in-memory cluster that the real `Polity` class can use."""
 
 from functools import partial
 from time import time
@@ -27,9 +27,9 @@ from polity_cli.view.reader import read_view
 
 
 class FakeCluster(Cluster):
-    """Needs no Serf. Inside its `with` block, every new `Polity` of this process is on n1.
+    """An in-memory test cluster. Inside its `with` block, every new `Polity` in this process is on node n1.
 
-    A block has lost its role by the time `grant`, `revoke` or `lose_quorum` returns. The fake ignores
+    A hold has already lost its role when `grant`, `revoke` or `lose_quorum` returns. The fake ignores
     `kill=True`, `quorum_func` and the tables of the configuration file, and has no `polity.serf`.
     """
 

@@ -1,4 +1,4 @@
-"""Fixtures for pytest, which only this module imports. In conftest.py, write:
+"""Provides pytest fixtures. No other module imports pytest. To use them, add this to conftest.py:
 
 pytest_plugins = ["polity_cli.testing.fixtures"]
 """
@@ -20,6 +20,6 @@ def fake_cluster() -> Iterator[FakeCluster]:
 
 @pytest.fixture
 def agent_cluster() -> Iterator[AgentCluster]:
-    """A new founded cluster of three real agents. `Polity()` is on n1."""
+    """A newly bootstrapped cluster of three real agents. `Polity()` is on n1."""
     with AgentCluster() as cluster:
         yield cluster

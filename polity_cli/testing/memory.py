@@ -1,4 +1,4 @@
-"""The voters of the fake, and the client that reaches them. Operations follow `consensus/verdicts.py`."""
+"""Implements the fake cluster's voters and client, using the real rules in `consensus/verdicts.py`."""
 
 import os
 import threading
