@@ -43,6 +43,7 @@ ONLY_COMMANDS = {
     "system/systemd.py": "the options of systemctl and journalctl",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",
+    "wire/accounts.py:": "the options of usermod and groupmod",
     "wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",
     "…the command for … started first": "reworded in the sentence that it ends",
