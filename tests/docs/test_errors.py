@@ -12,14 +12,16 @@ _FROM_SERF = {"Authentication required", "Invalid authentication token"}
 
 
 def _texts() -> str:
-    """All texts of the program, with `…` in place of what is filled in."""
+    """Return the program's strings other than docstrings, with `…` for each interpolated value."""
     texts = []
     for path in (ROOT / "polity_cli").rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        for node in nodes:
             match node:
                 case ast.JoinedStr(values=parts):
                     texts.append("".join(str(p.value) if isinstance(p, ast.Constant) else "…" for p in parts))
-                case ast.Constant(value=str(text)):
+                case ast.Constant(value=str(text)) if node not in docstrings:
                     texts.append(text)
     return "\n".join(texts)
 
