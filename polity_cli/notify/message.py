@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.config.notify import INSTALLED_RUNBOOKS, NotifySettings
 from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind
-from polity_cli.status.work import Level
+from polity_cli.status.work import Level, describe_down_nodes
 from polity_cli.system.manual import manual_page
 
 _FULL_BYTES = 3500
@@ -21,6 +21,7 @@ SHORT_BYTES = 700
 """Fits the 1,024 characters of Pushover."""
 _LINE_BYTES = 700
 _SUBJECT_BYTES = 150
+_DOWN_NODES_BYTES = 80
 
 
 class _Label(StrEnum):
@@ -58,11 +59,15 @@ class Message(NamedTuple):
 
 
 def compose_versions(
-    batch: Sequence[Incident], still_open: Collection[Incident], settings: NotifySettings, node: str
+    batch: Sequence[Incident],
+    still_open: Collection[Incident],
+    settings: NotifySettings,
+    node: str,
+    down_nodes: Sequence[str] = (),
 ) -> list[Message]:
     """Return the message, and then ever shorter versions of it, down to its subject alone."""
     sizes = _FULL_BYTES, _MEDIUM_BYTES, SHORT_BYTES
-    versions = [compose(batch, still_open, settings, node, size) for size in sizes]
+    versions = [compose(batch, still_open, settings, node, size, down_nodes) for size in sizes]
     full = versions[0]
     versions.append(full._replace(text=full.subject))
     return list(dict.fromkeys(versions))
@@ -74,6 +79,7 @@ def compose(
     settings: NotifySettings,
     node: str,
     most_bytes: int = _FULL_BYTES,
+    down_nodes: Sequence[str] = (),
 ) -> Message:
     """Return one message for all that has not been told yet. Entries beyond `most_bytes` are only counted."""
     open_subjects = {incident.subject for incident in still_open}
@@ -87,6 +93,11 @@ def compose(
     subject = _line(_lines(entries[0], settings)[0], _SUBJECT_BYTES)
     if len(entries) > 1:
         subject += f" (and {len(entries) - 1} more)"
+    if down_nodes:
+        clause = _line(describe_down_nodes(down_nodes), _DOWN_NODES_BYTES)
+        if clause not in subject:  # the all-clear after a lost quorum quotes the headline
+            subject += f"; {clause}"
+        footer += f" {clause[0].upper()}{clause[1:]}."
     return Message(subject, "\n".join([*texts, footer]), _LEVELS[entries[0].label])
 
 

@@ -4,7 +4,7 @@ The status, the receiver, the heartbeat and the journal's file each get a thread
 may hang. If this thread hangs or dies nevertheless, the node answers no other voter, and one of them leads.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from math import inf
@@ -68,6 +68,8 @@ class NotifyService:
         self._status_reader = StatusReader(settings, node, stop)
         self._channel = Channel(self._settings, node, stop)
         self._notifier = Notifier(node, self._settings.warn_after_s, Random(), boot_id())
+        self._down_nodes: Sequence[str] = ()
+        """From the latest status. Empty while this voter does not read the status."""
         self._is_restored = False
         self._is_resting = False
         """Whether the node is no voter."""
@@ -151,8 +153,11 @@ class NotifyService:
         if self._stop.is_set():
             return
         if snapshot is not None:
+            self._down_nodes = snapshot.work.down_nodes if snapshot.work is not None else ()
             self._see(snapshot)
             self._start_heartbeat_if_due()
+        if not self._notifier.reads_status:
+            self._down_nodes = ()
         if self._notifier.claim(monotonic()):
             self._send()
         self._start_saving_if_changed()
@@ -218,8 +223,8 @@ class NotifyService:
         """
         still_open = self._notifier.journal.open
         if self._settings.exec and self._failures > 0 and self._failures % 2 == 0:
-            return [compose(batch, still_open, self._settings, self._node, SHORT_BYTES)]
-        return compose_versions(batch, still_open, self._settings, self._node)
+            return [compose(batch, still_open, self._settings, self._node, SHORT_BYTES, self._down_nodes)]
+        return compose_versions(batch, still_open, self._settings, self._node, self._down_nodes)
 
     def _collect(self) -> None:
         """Take the result of a delivery that has ended."""

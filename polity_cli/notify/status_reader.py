@@ -78,7 +78,9 @@ class StatusReader:
             return self._no_status(str(view.error))
         if view.error is not None:  # two polities: this node's own still shows its work
             split = Problem(Level.ERROR, IncidentKind.NO_STATUS, None, str(view.error), view.error.hint)
+            down_nodes = work.down_nodes  # not a field of the tuple, so `_replace` drops it
             work = work._replace(problems=[split, *work.problems])
+            work.down_nodes = down_nodes
         return StatusSnapshot(
             work,
             take_overs=list(take_overs(view.facts, view.changes)),

@@ -17,7 +17,7 @@ from polity_cli.status.judge_jobs import judge_job
 from polity_cli.status.judge_leases import judge_leases
 from polity_cli.status.judge_maintenance import long_drains, long_pauses, maintenance_rows, pauses_of
 from polity_cli.status.judge_mirrors import with_mirror
-from polity_cli.status.judge_nodes import VoterHealth, is_time_known, judge_nodes, judge_voters
+from polity_cli.status.judge_nodes import VoterHealth, down_nodes, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import judge_service
 from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
 from polity_cli.status.judge_ties import judge_ties
@@ -61,7 +61,7 @@ def judge(
     problems += judge_ties(reports)
     problems += long_drains(drains, now_s)
     problems += long_pauses(pauses, now_s)
-    return Work(
+    work = Work(
         problems=sorted(problems, key=lambda problem: problem.level is not Level.ERROR),
         services=table.services,
         jobs=table.jobs,
@@ -70,6 +70,8 @@ def judge(
         drained=maintenance_rows(drains),
         paused=maintenance_rows(pauses),
     )
+    work.down_nodes = down_nodes(view, voters)
+    return work
 
 
 class _RoleTable:

@@ -4,8 +4,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, few
+from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
 CLOCK_OFF_S = 10
@@ -19,6 +21,20 @@ class VoterHealth(NamedTuple):
     spare: int
     advice: str
     cannot_write: tuple[str, ...] = ()
+    silent: tuple[str, ...] = ()
+    """The nodes of the voters that did not respond."""
+
+
+def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
+    """Return the nodes that have failed in Serf, and the voters that have left it or that it has forgotten.
+
+    A non-voter that left may have been retired on purpose. A node that has just sent a report is up, even
+    if its Serf agent is not.
+    """
+    down = {node for node, status in view.members.items() if status == MemberStatus.FAILED}
+    if voters is not None:
+        down.update(node for node in voters.silent if node not in view.alive)
+    return sorted(down - view.reports.keys())
 
 
 def judge_voters(voters: VoterHealth) -> Iterator[Problem]:

@@ -234,7 +234,8 @@ def _outcome(error: PolityError | None) -> str:
 
 def _voters(found: VoterList) -> VoterHealth:
     unwritable = tuple(row.node for row in found.voters if row.enrolled and row.disk_fault)
-    return VoterHealth(found.population, found.spare, advice_on_voters(found), unwritable)
+    silent = tuple(row.node for row in found.voters if row.enrolled and not row.answers)
+    return VoterHealth(found.population, found.spare, advice_on_voters(found), unwritable, silent)
 
 
 def _nodes(

@@ -161,7 +161,7 @@ class Mirror(NamedTuple):
     since: str | None
 
 
-# Programs may unpack the next three tuples, so further facts are attributes, as in `os.stat_result`.
+# Programs may unpack the tuples below, so newer facts are extra attributes, as in `os.stat_result`.
 
 
 class _ProblemFields(NamedTuple):
@@ -265,9 +265,7 @@ class Maintenance(NamedTuple):
     since: str | None
 
 
-class Work(NamedTuple):
-    """Errors come first among the `problems`. `held` and `vacant` are locks, and roles of `polity elect`."""
-
+class _WorkFields(NamedTuple):
     problems: Sequence[Problem] = ()
     services: Sequence[Service] = ()
     jobs: Sequence[ScheduledJob] = ()
@@ -275,6 +273,12 @@ class Work(NamedTuple):
     vacant: Sequence[str] = ()
     drained: Sequence[Maintenance] = ()
     paused: Sequence[Maintenance] = ()
+
+
+class Work(_WorkFields):
+    """The state of all services, jobs and other roles."""
+
+    down_nodes: Sequence[str] = ()
 
     @property
     def pinned(self) -> list[Maintenance]:
@@ -286,12 +290,16 @@ class Work(NamedTuple):
 
     @property
     def headline(self) -> str:
-        """One sentence about the work."""
+        """A one-line summary that also names the nodes that are down. Its opening words are stable."""
         errors = [problem for problem in self.problems if problem.level is Level.ERROR]
         if errors:
             roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
-            return f"Work is not being done: {few(list(roles))}"
-        return "; ".join([*self._what_is_done(), *self._special_states(), *self._warnings()])
+            clauses = [f"Work is not being done: {few(list(roles))}"]
+        else:
+            clauses = [*self._what_is_done(), *self._special_states(), *self._warnings()]
+        if self.down_nodes:
+            clauses.append(describe_down_nodes(self.down_nodes))
+        return "; ".join(clauses)
 
     def _what_is_done(self) -> Iterator[str]:
         not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING, ServiceState.STOPPED
@@ -326,10 +334,7 @@ class Work(NamedTuple):
 
     def _warnings(self) -> Iterator[str]:
         if self.problems:
-            subjects = dict.fromkeys(
-                problem.role or problem.node or "the cluster" for problem in self.problems
-            )
-            yield f"{_counted(len(self.problems), 'warning')} about {few(list(subjects))}"
+            yield _counted(len(self.problems), "warning")
 
     def data(self) -> dict[str, object]:
         """Return the verdict as a JSON object."""
@@ -354,6 +359,11 @@ def few(names: Sequence[str]) -> str:
     """Name the first few, and count the rest."""
     more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
     return ", ".join(names[:_MOST_NAMED]) + more
+
+
+def describe_down_nodes(nodes: Sequence[str]) -> str:
+    """Return a clause such as "node db1 is down", for one node or more."""
+    return f"node {nodes[0]} is down" if len(nodes) == 1 else f"nodes {few(nodes)} are down"
 
 
 def _counted(count: int, noun: str) -> str:

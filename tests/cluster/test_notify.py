@@ -54,14 +54,18 @@ def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(no
         lambda: [it for it in problems(survivor) if it["kind"] == "cannot_notify"], 60, "a warning"
     )
     assert "returned HTTP 503" in shown[0]["text"]
-    leader_of(nodes).kill()
+    leader = leader_of(nodes)
+    leader.kill()
     inbox.is_down = False
     inbox.wait_for("FAIL failed", "FAIL down")
+    is_down = f"; node {leader.name} is down\n"
+    wait_for(lambda: is_down in run_on(survivor, "status").stdout, 60, "the headline to name the node")
 
     with survivor.popen(*SERVICE, "sleep", "600"):
         run_on(survivor, "run", "backup", "--slot-id", "2", "--", "true")
         inbox.wait_for("OK failed", "OK down")
     assert sorted(inbox.entries) == ["FAIL down", "FAIL failed", "OK down", "OK failed"]
+    assert f"Node {leader.name} is down." in inbox.messages[-1]
     assert "hidden" not in str([shown, inbox.messages, *(it.voter_log.read_text() for it in nodes.nodes)])
 
 

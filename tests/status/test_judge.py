@@ -181,10 +181,7 @@ def test_errors_come_first_and_make_the_headline():
     work = judge([alone, *broken], NOW)
     assert (work.level, work.problems[-1].level) == (Level.ERROR, Level.WARNING)
     assert work.headline == "Work is not being done: j0, j1, j2 and 2 more"
-    assert (
-        judge([alone, job()], NOW).headline
-        == "All work is being done: 1 service and 1 job; 1 warning about web"
-    )
+    assert judge([alone, job()], NOW).headline == "All work is being done: 1 service and 1 job; 1 warning"
     assert judge([], NOW).headline == "No service or job is known"
 
 

@@ -53,7 +53,7 @@ def test_a_pinned_service_that_is_stopped_shows_as_stopped():
     work = judged([service(held("db1"), pin=PIN)], node(STOPPED), node(TIE))
     (row,) = work.services
     assert (row.state, row.is_up, kinds(work)) == ("stopped", False, ["pinned_down"])
-    assert work.headline == "web is stopped; web is pinned; 1 warning about web"
+    assert work.headline == "web is stopped; web is pinned; 1 warning"
     assert (row.data()["state"], row.data()["is_stopped"]) == ("starting", True)
     assert service_list._state(service_list._ListedService("db1", STOPPED, "")) == "stopped, pinned"
 
