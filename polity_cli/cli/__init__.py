@@ -1,1 +1,1 @@
-"""The commands of `polity`, one file for each, in a folder for each subject."""
+"""Implements the `polity` command line, with one module per command and one package per subject."""

@@ -1,4 +1,4 @@
-"""The group of all commands of `polity`."""
+"""Defines the top-level `polity` command, its help page, and the lazy loading of subcommands."""
 
 from difflib import get_close_matches
 from importlib import import_module

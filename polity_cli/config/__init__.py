@@ -1,1 +1,1 @@
-"""Settings: options, environment variables and the configuration file."""
+"""Loads and validates settings from options, environment variables and the configuration file."""

@@ -1,8 +1,10 @@
-"""The table [direct] of the configuration file: where `polity agent` listens for other agents.
+"""Parses the [direct] table, which sets where `polity agent` listens for connections from other nodes.
 
-[direct]
-listen = ":7374"      # or "10.0.0.1:7374", to override the address that Serf announces
-enabled = false       # send all messages through Serf
+For example:
+
+    [direct]
+    listen = ":7374"      # or "10.0.0.1:7374", to override the address that Serf announces
+    enabled = false       # send all messages through Serf
 """
 
 from typing import NamedTuple

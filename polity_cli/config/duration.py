@@ -1,4 +1,4 @@
-"""Durations in settings and options: a number of seconds, or a string such as `30s`, `5m`, `1h 30m`."""
+"""Parses durations in settings and options: a number of seconds, or a string such as `30s` or `1h 30m`."""
 
 import math
 import re

@@ -1,6 +1,6 @@
-"""Settings from environment variables, and their defaults.
+"""Reads settings from environment variables, and provides their defaults.
 
-The hook imports this module for every Serf query, so the parsers of the configuration file stay out of it.
+The hook imports this module for every Serf query, so it avoids importing the configuration file parsers.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""The tables [roles.NAME] of the configuration file: what this node does if a role's holder is gone."""
+"""Parses the [roles.NAME] tables, which configure what this node does when a role's holder is gone."""
 
 from collections import Counter
 from typing import NamedTuple
@@ -27,9 +27,10 @@ _KEYS_OF_RUNS = {"only_if", "only_if_timeout", "priority"}
 
 
 class FailoverPolicy(NamedTuple):
-    """One table [roles.ROLE]. The names of the fields between the first and the last are its keys.
+    """The settings in one [roles.ROLE] table. All fields but the first and the last are keys of that table.
 
-    `may_be_for_runs` says that the table has only keys that runs obey, and so may not ask for a failover.
+    `may_be_for_runs` is true if the table has only keys that `polity run` also uses. Such a table may be
+    meant to order standbys, rather than to make this node a candidate.
     """
 
     role: str

@@ -1,4 +1,4 @@
-"""The health check `only_if`: a command that decides whether this node may take a role."""
+"""Runs the `only_if` command, which decides whether this node is eligible to take a role."""
 
 import os
 import signal

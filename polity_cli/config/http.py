@@ -1,8 +1,10 @@
-"""The table [http] of the configuration file: where `polity agent` serves HTTP, which is off by default.
+"""Parses the [http] table, which turns on the HTTP server of `polity agent`.
 
-[http]
-listen = "127.0.0.1:7380"      # "0.0.0.0:7380" and "[::]:7380" mean all addresses
-hosts = ["polity.example.org"] # further names under which the page answers; see `http/hosts.py`
+For example:
+
+    [http]
+    listen = "127.0.0.1:7380"      # "0.0.0.0:7380" and "[::]:7380" mean all addresses
+    hosts = ["polity.example.org"] # additional host names to accept; see `http/hosts.py`
 """
 
 import re

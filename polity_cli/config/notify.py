@@ -1,6 +1,6 @@
-"""The table [notify] of the configuration file: where `polity agent` sends word of problems.
+"""Parses the [notify] table, which sets where `polity agent` sends notifications.
 
-A URL is a secret, so no error quotes a value of this table.
+A webhook URL is a secret, so error messages never quote one.
 """
 
 from typing import Any, NamedTuple

@@ -1,4 +1,4 @@
-"""The paths of a node's files, and the expansion of `~` and `$HOME` in settings."""
+"""Builds the paths of a node's files, and expands `~` and `$HOME` in settings."""
 
 import hashlib
 import os

@@ -1,4 +1,4 @@
-"""The shell command with which Serf starts `polity-hook` as its event handler."""
+"""Builds the shell command with which Serf starts `polity-hook` as its event handler."""
 
 import os
 import shlex

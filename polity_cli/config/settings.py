@@ -1,4 +1,4 @@
-"""Settings from options, environment variables and the configuration file, in this order of precedence."""
+"""Combines options, environment variables and the configuration file, in that order of precedence."""
 
 import os
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Whether the voters' tag may go into a configuration file of Serf, which must still start afterwards."""
+"""Checks whether Serf would still start if the voter tag were added to its configuration."""
 
 import shlex
 

@@ -1,4 +1,4 @@
-"""The settings of a watcher: the table [watch] in the configuration file, or options of `polity watch`."""
+"""Defines and validates a watcher's settings, from the [watch] table or the options of `polity watch`."""
 
 from typing import NamedTuple
 

@@ -1,4 +1,4 @@
-"""A local cluster: Serf nodes on their own loopback network, each with its own folder."""
+"""Provides `DevCluster`, a local Serf cluster with its own loopback network and a directory per node."""
 
 import contextlib
 import random

@@ -1,4 +1,4 @@
-"""The former name of `children.py`, for programs that pass a `Guard` to `DevNode`."""
+"""Keeps the old name of `children.py` importable, for programs that pass a `Guard` to `DevNode`."""
 
 from polity_cli.devcluster.children import Children as Guard
 from polity_cli.devcluster.children import alive, signal_group, stop_group

@@ -1,4 +1,4 @@
-"""The settings of a local cluster, and the configuration and environment made from them."""
+"""Defines the settings of a local cluster, and derives each node's Serf configuration and environment."""
 
 import os
 import shlex

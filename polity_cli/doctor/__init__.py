@@ -1,1 +1,1 @@
-"""The checks of `polity doctor`."""
+"""Contains the checks that `polity doctor` runs."""

@@ -1,4 +1,4 @@
-"""Runs the checks of `polity doctor` in order: configuration, Serf, this node's voter, electorate, roles.
+"""Runs the checks of `polity doctor` in order: configuration, Serf, the local voter, the voter list, roles.
 
 A check is skipped if it needs something that an earlier check found missing.
 """

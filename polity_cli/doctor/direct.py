@@ -1,6 +1,6 @@
-"""Checks which voters answer this node directly, and whether Serf can make up for the others.
+"""Checks which voters this node can reach directly, and whether Serf can carry the remaining traffic.
 
-The voters that answer also tell whether their Serf agents show this node alive.
+The voters that answer also report whether their Serf agents consider this node alive.
 """
 
 import asyncio

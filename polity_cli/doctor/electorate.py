@@ -1,4 +1,4 @@
-"""Checks of the electorate: quorum, enrolment, and copied and rolled back ledgers."""
+"""Checks the voter list: the quorum, this node's place on it, and copied or rolled-back ledgers."""
 
 from collections.abc import Iterator, Mapping, Sequence
 

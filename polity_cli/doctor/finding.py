@@ -1,4 +1,4 @@
-"""The result of a check of `polity doctor`."""
+"""Defines `Finding`, the result of one check of `polity doctor`."""
 
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""The check of the roles: what `polity status` finds wrong with their work."""
+"""Reports the problems that `polity status` finds as warnings in `polity doctor`."""
 
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,8 @@
-"""Whether this machine is the node that its files say, or a copy of that node's disk.
+"""Checks whether this machine is the node that its files describe, or a clone of that node's disk.
 
-Run as a program, this is the condition under which the package lets Serf start. A Serf that takes any address
-would join under the original's name, and Serf settles that by shutting one of the two down.
+The Debian package also runs this module as a start condition for Serf. On a clone, a Serf agent that binds
+all addresses would join under the original's name, and Serf resolves that conflict by shutting one of the two
+down.
 """
 
 import os

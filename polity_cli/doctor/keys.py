@@ -1,4 +1,4 @@
-"""Checks whether a change of Serf's encryption key was left half done. Findings never include a key."""
+"""Checks for an unfinished rotation of Serf's encryption key. Findings never include a key."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Checks of this node: its state directory, its ledger, the hook, and whether its voter answers."""
+"""Checks this node's state directory, ledger and hook, and whether its voter answers."""
 
 import glob
 import os

@@ -1,4 +1,4 @@
-"""Checks whether the table [notify] has an effect. It sends no message."""
+"""Checks whether the [notify] settings are in effect, without sending a message."""
 
 import os
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Why Serf's unit is not running, in Serf's own words."""
+"""Explains why Serf's systemd unit is not running, using the error in its journal."""
 
 from collections.abc import Iterable
 

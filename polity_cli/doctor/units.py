@@ -1,4 +1,4 @@
-"""Checks the units that `polity service add` has tied to roles."""
+"""Checks the managed services on this node, and their supervisors."""
 
 from collections.abc import Iterator
 

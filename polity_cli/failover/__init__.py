@@ -1,1 +1,1 @@
-"""Takes roles over from nodes that are gone."""
+"""Implements automatic failover for elected roles whose holder has failed or left the cluster."""

@@ -1,7 +1,7 @@
-"""The process that `polity-hook` starts when a role of this node may need a new holder.
+"""Runs failover in a process that `polity-hook` starts when a configured role may need a new holder.
 
-The process takes over the roles that are due, waits out any running `takeover_delay`, and exits. Serf sends
-member events to its handlers about a second late, so a take-over starts a second later than with an agent.
+The process waits for any `takeover_delay`, takes over the roles that are due, and exits. Serf delivers member
+events to its handlers about a second late, so failover starts a second later than with `polity agent`.
 """
 
 import os

@@ -1,18 +1,18 @@
-"""When a node takes a role over: a decision from its observations and the time, without input or output.
+"""Decides when a node takes over a role, from its observations and the time. It performs no I/O.
 
-Safety does not depend on this module. A take-over names the holder and the term that were observed, so it has
-no effect once either has changed. A quorum decides it like any election. The rules here only keep nodes
-from acting too early, or all at once:
+Safety does not depend on this module. A failover is conditional on the holder and the term that were
+observed, so it has no effect once either has changed, and a quorum decides it like any election. These rules
+only keep nodes from acting too early, or all at once:
 
-    the holder's node failed or left        take the role after `takeover_delay`
-    Serf does not list the holder's node    the same, but after 10 seconds at least: the local agent may not
-                                            have heard of that node yet
-    the node is alive, or the term changed  start again from the beginning
-    no observation for some seconds         the same: the node may have been back in the meantime
-    the role is vacant                      stand for it after 2 seconds, so that an operator who recalls a
-                                            role can elect another node first
+- If the holder has failed or left, take over after `takeover_delay`.
+- If Serf does not list the holder, do the same, but wait at least 10 seconds. The local Serf agent may not
+  have heard of that node yet.
+- If the holder is alive again or the term has changed, restart the timer.
+- After several seconds without an observation, also restart it, because the holder may have been back.
+- If the role is vacant, request it after 2 seconds, so that an operator who recalls a role can elect another
+  node first.
 
-Candidates take turns (`stagger_s`). A node whose turn has come learns from its own voter whether another
+Candidates take turns (`stagger_s`). When its turn comes, a node checks with its own voter whether another
 node is already acting, and gives that node time to finish.
 """
 
@@ -33,7 +33,7 @@ UNLISTED_DELAY_S = 10.0
 SETTLE_S = 5.0
 """An agent that has just joined the cluster may show nodes as failed that it has not heard from yet."""
 ATTEMPT_S = 3.0
-"""An election among many or busy nodes takes some seconds."""
+"""How long to let another node's attempt run. An election among many or busy nodes takes seconds."""
 MAX_GAP_S = 15.0
 """After a longer gap between two observations, the earlier observation says nothing about the present."""
 MAX_BLIND_S = 4.5

@@ -1,8 +1,8 @@
-"""When a node asks a quorum who holds its roles.
+"""Schedules the queries with which a node checks who holds its configured roles.
 
-The local voter learns of most changes from announcements; a query finds the changes that it has missed. Every
-query reaches all voters. So the interval grows with the number of nodes and roles, or a hundred nodes would
-flood the voters.
+The local voter learns of most changes from announcements, and these queries find the ones that it missed.
+Every query reaches all voters, so the interval grows with the number of nodes and roles. Otherwise a hundred
+nodes would flood the voters.
 """
 
 import random
@@ -12,7 +12,7 @@ from polity_cli.system.clock import backoff_s
 from polity_cli.transport.port import ANSWER_S
 
 DEFAULT_INTERVAL_S = 20.0
-"""A missed announcement is rare, and only delays a take-over."""
+"""The default query interval. Missed announcements are rare, and only delay a failover."""
 _PER_ROLE_S = 2.0
 """However many roles a node has, it asks about one role in this time on average."""
 _PER_NODE_S = 4.0

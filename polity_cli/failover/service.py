@@ -1,6 +1,6 @@
-"""Runs the failover manager: continuously in an agent, in other processes until the roles are settled.
+"""Runs the failover manager: continuously in `polity agent`, and elsewhere until nothing is left to do.
 
-A lock file in the state directory ensures that only one process of a node manages the roles at a time.
+A lock file in the state directory ensures that only one process per node manages failover at a time.
 """
 
 from contextlib import closing

@@ -1,1 +1,1 @@
-"""`polity guard`: a resource refuses terms lower than the highest it has seen."""
+"""Implements fencing tokens for `polity guard`, which refuses any term below the highest one seen."""

@@ -1,1 +1,1 @@
-"""`polity job`: timers of systemd that start a run for each slot, and the output of those runs."""
+"""Implements scheduled jobs: the systemd timers that start them, their environment and their output."""

@@ -1,4 +1,4 @@
-"""The checks of `polity job add`: whether a job can work on this node, and in its cluster."""
+"""Checks for `polity job add` that a job can run on this node, and does not conflict with the cluster."""
 
 import os
 import shutil

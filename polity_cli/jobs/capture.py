@@ -1,7 +1,7 @@
-"""Reads the output of a run from a pipe, passes it on, and saves the end of each attempt.
+"""Reads a job's output from a pipe, forwards it, and saves the last part of each attempt.
 
-The command must never wait for the journal or a disk. So one thread only reads, into bounded memory, and each
-destination has a thread of its own.
+The job must never block on the journal or a disk. One thread therefore only reads, into a bounded buffer, and
+each destination has its own writer thread.
 """
 
 import fcntl

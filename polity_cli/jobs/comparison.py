@@ -1,4 +1,4 @@
-"""The options of a job that must be the same on all its nodes, each in one spelling."""
+"""Normalizes the options that must match on all nodes of a job, so that they can be compared."""
 
 from collections import defaultdict
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The line for /etc/cron.d that does the work of a job's units, on a machine without systemd."""
+"""Builds the /etc/cron.d entry that replaces a job's units on a machine without systemd."""
 
 import shlex
 from collections.abc import Sequence

@@ -1,4 +1,7 @@
-"""A job as it was added. Its one record is the command line in its unit, which outlives upgrades."""
+"""Defines `JobDefinition`, and converts it to and from a command line.
+
+The command line in the job's systemd unit is the only stored copy, so later versions must be able to read it.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from time import time

@@ -1,4 +1,4 @@
-"""What adding a job does to its times, on this node and beside the nodes that have the job already."""
+"""Describes how adding a job changes its run times, and how it differs from the job on other nodes."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""The variables of a job: those that its user gives, and those that cron would take from the system."""
+"""Validates a job's --env variables, and reads the system variables that cron would set."""
 
 import re
 from collections.abc import Container

@@ -1,4 +1,4 @@
-"""Writes and removes the units of a job. A command that was cut short can be repeated."""
+"""Installs and removes the systemd units of a job. Each operation is safe to repeat after an interruption."""
 
 import fcntl
 import os

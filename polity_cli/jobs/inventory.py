@@ -1,4 +1,4 @@
-"""The jobs that were added on this node, for its report. This only reads files, and raises nothing."""
+"""Lists this node's jobs for its status report. It only reads files, and raises no exceptions."""
 
 from collections.abc import Iterator
 from time import time

@@ -1,4 +1,4 @@
-"""The jobs of all nodes, from their reports, for `polity job list`."""
+"""Collects the jobs of all nodes from their status reports, for `polity job list`."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Collects the output of a job: the voters say which node made each attempt, and that node has its output."""
+"""Collects a job's output by asking the voters where each attempt ran, and then asking that node."""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -1,6 +1,7 @@
-"""A start by hand. systemd runs it, so it has the timer's environment and outlives the terminal.
+"""Starts a job manually, for `polity job run`.
 
-The unit sends its output to `polity job run` through a named pipe, and leaves its result in a file.
+systemd runs the job, so that it has the same environment as a scheduled run and survives the loss of the
+terminal. The unit sends its output back through a named pipe, and writes its result to a file.
 """
 
 import fcntl

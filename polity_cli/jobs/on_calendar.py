@@ -1,12 +1,12 @@
-"""Translates a cron line into the OnCalendar= lines of a timer (systemd.time(7)).
+"""Translates a cron schedule into the OnCalendar= lines of a timer (systemd.time(7)).
 
 systemd differs from cron in two ways:
 
-- It needs both the day of the month and the day of the week to match. So each gets a line of its own.
-- It drops a time that the clock skips, and fires once in an hour that the clock repeats. So cron's times
-  around each change of the clock get further lines, in UTC.
+- It requires both the day of the month and the day of the week to match, so each gets a separate line.
+- When the clocks change, it drops skipped times and fires only once in a repeated hour. The times at which
+  cron would fire around each change therefore get additional lines, in UTC.
 
-A start too many is harmless, because the run finds its slot used.
+An extra start is harmless, because the job finds that its slot has already been used.
 """
 
 from bisect import bisect_left

@@ -1,7 +1,7 @@
-"""The end of each attempt's output: a file on the node that ran it, which that node's agent hands out.
+"""Stores the last part of each attempt's output on the node that ran it, and serves it to other nodes.
 
-The folders belong to root, so no other user can redirect root's writes. A file belongs to the agent's user,
-unless the job keeps its output private.
+The directories belong to root, so no other user can redirect root's writes. Each file belongs to the user of
+`polity agent`, which serves it, unless the job's output is private.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""A cron line in a time zone, and what a change from one schedule to another does to the runs."""
+"""Represents a cron schedule in a time zone, and detects whether changing it adds or skips a run."""
 
 from datetime import datetime, timedelta, tzinfo
 from enum import StrEnum

@@ -1,7 +1,7 @@
-"""Finds the umask that cron would give a user, by asking pam_umask(8) alone.
+"""Finds the umask that cron would give a user, by running only the pam_umask(8) module.
 
-No file tells all: whether the module opens files to the user's own group depends on how it was built.
-It may also change limits and priority, so it runs in a process of its own.
+Reading configuration files is not enough, because the module's build options decide whether the user's own
+group gets write access. The module can also change limits and priority, so it runs in a separate process.
 """
 
 import ctypes

@@ -1,9 +1,10 @@
-"""The names, paths and texts of a job's units.
+"""Generates the names, paths and contents of a job's systemd units.
 
-- The *timer* starts the *service*, which is a run for the latest slot.
-- `polity job run` starts the *manual* service. It is a unit of its own, because the service may be waiting
-  for a retry. It gets a copy of the service's drop-ins.
-- The *marker* keeps a folder in /run while the timer is active, which the agent sees without asking systemd.
+- The *timer* starts the *service*, which runs the job for the latest slot.
+- `polity job run` starts the *manual* service. This is a separate unit because the main service may be
+  waiting to retry. It gets a copy of the main service's drop-ins.
+- The *marker* keeps a directory in /run while the timer is active, so that `polity agent` can check the timer
+  without asking systemd.
 """
 
 import hashlib

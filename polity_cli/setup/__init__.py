@@ -1,1 +1,1 @@
-"""`polity init` and `polity join`: make a machine a node."""
+"""Sets up a machine as a node for `polity init` and `polity join`, and exports its services and jobs."""

@@ -1,4 +1,4 @@
-"""The address of a node, as people type it."""
+"""Parses and resolves the node addresses that users enter."""
 
 import socket
 from typing import NamedTuple

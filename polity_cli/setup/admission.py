@@ -1,4 +1,4 @@
-"""Whether this machine can join a cluster, and with which key. Changes nothing on the machine."""
+"""Checks whether this machine can join a cluster, and finds the key to use. It changes nothing locally."""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

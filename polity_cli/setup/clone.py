@@ -1,4 +1,4 @@
-"""Keeps a copied disk from joining as its original, and makes it a new node."""
+"""Prevents a cloned machine from joining as the original node, and turns it into a new node instead."""
 
 import os
 import shutil

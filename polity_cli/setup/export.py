@@ -1,4 +1,4 @@
-"""Turns this machine's ties and jobs into a shell script of `add` lines. This only reads."""
+"""Builds a shell script that adds this machine's services and jobs on another node. It changes nothing."""
 
 import os
 import re

@@ -1,7 +1,7 @@
-"""The files that make a machine a node.
+"""Plans the configuration files that `polity init` and `polity join` write.
 
-`polity-node.json` is polity's own. In `polity.json` and `polity.toml` the operator's settings stay. No other
-file of Serf is touched.
+polity owns `polity-node.json`. In `polity.json` and `polity.toml`, it preserves the operator's settings. It
+does not modify any other Serf configuration file.
 """
 
 import json

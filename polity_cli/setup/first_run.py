@@ -1,6 +1,7 @@
-"""Remembers that `polity init --expect 1` has begun on a new machine, so that it can be repeated.
+"""Records that `polity init --expect 1` has started on a new machine, so that it can be run again.
 
-Its files alone would look like those of a node that has lost its ledger, which must found no second polity.
+Without this record, an interrupted setup would look like a node that has lost its ledger, and such a node
+must not bootstrap a second cluster.
 """
 
 from contextlib import suppress

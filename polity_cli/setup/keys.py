@@ -1,4 +1,7 @@
-"""Serf's encryption keys. Serf encrypts with the first key of a list. No error quotes a key."""
+"""Generates and reads Serf's encryption keys.
+
+Serf encrypts with the first key in a list. Error messages never include a key.
+"""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""What a machine has before `polity init` or `polity join` changes anything."""
+"""Inspects a machine's configuration and services before `polity init` or `polity join` changes them."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""Decides what node a machine becomes: from the options, else from its files, else from the host."""
+"""Chooses a node's name, address and voting mode from the options, its existing files, or the host."""
 
 import socket
 from collections.abc import Iterator

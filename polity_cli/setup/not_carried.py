@@ -1,4 +1,7 @@
-"""Finds what this machine's work relies on, and no `add` line sets up. It names files, and quotes none."""
+"""Finds what this machine's services and jobs depend on, but `polity export` cannot reproduce.
+
+It lists files without quoting their contents, which may be secret.
+"""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""Waits until a node works, step by step. A step that does not succeed in time raises its last error."""
+"""Waits for each stage of a node's startup. A stage that times out raises its last error."""
 
 import time
 from collections.abc import Callable, Sequence

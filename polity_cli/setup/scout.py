@@ -1,7 +1,7 @@
-"""Lists the members of a cluster before this machine joins it, by a Serf agent that lives for a second.
+"""Lists the members of a cluster before this machine joins it, using a temporary Serf agent.
 
-So a wrong key, a closed port and a name that is taken show before any file is written. The node's own agent
-cannot find out about the name: Serf settles a conflict by shutting down one of the two nodes, or both.
+This detects a wrong key, a closed port or a duplicate name before any file is written. The node's own Serf
+agent cannot safely test the name, because Serf resolves a conflict by shutting down one or both nodes.
 """
 
 import json

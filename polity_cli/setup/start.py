@@ -1,4 +1,4 @@
-"""Starts a node whose files are written, and waits until it works."""
+"""Starts a node after its files have been written, and waits until it is ready."""
 
 import re
 from contextlib import suppress

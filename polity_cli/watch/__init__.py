@@ -1,1 +1,1 @@
-"""`polity watch` and `Polity.watch`: report changes of roles to commands, webhooks and programs."""
+"""Reports changes of holders to commands, webhooks and programs, for `polity watch` and `Polity.watch`."""

@@ -1,4 +1,4 @@
-"""The library's watch: the poller and the outbox of `polity watch`, with the caller's loop as the sink."""
+"""Implements `Polity.watch` by passing changes from the poller and the outbox to the caller's loop."""
 
 import asyncio
 import logging
@@ -139,11 +139,18 @@ class _FollowerHints(NamedTuple):
 
 
 class Watch:
-    """The changes of roles, for `for` and `async for`. `Polity.watch` returns it.
+    """An iterator over `RoleChange` objects, returned by `Polity.watch`.
 
-    The iteration ends when the watch or its `Polity` is closed. `with` and `async with` close the watch, and
-    so does dropping the last reference to it, as in `for change in polity.watch(role): break`. Cancelling
-    `anext(watch)` loses no change.
+    Use it with `for` or `async for`. Iteration ends when the watch or its `Polity` is closed. Leaving a
+    `with` or `async with` block closes the watch, and so does dropping the last reference to it. Cancelling
+    `anext(watch)` does not lose a change.
+
+    Example:
+        ```python
+        with polity.watch("primary") as changes:
+            for change in changes:
+                print(change.holder, change.term)
+        ```
     """
 
     def __init__(self, feed: Feed) -> None:
@@ -176,12 +183,12 @@ class Watch:
         await self.aclose()
 
     def close(self) -> None:
-        """End the iteration, and wait for the watch's thread. Any thread may call this."""
+        """End the iteration, and wait up to two seconds for the background thread. Safe in any thread."""
         self._feed.stop()
         futures.wait([self._feed.ended], CLOSE_TIMEOUT_S)
 
     async def aclose(self) -> None:
-        """Like `close`, without blocking the event loop."""
+        """Close the watch as `close` does, without blocking the event loop."""
         self._feed.stop()
         await asyncio.wait([asyncio.wrap_future(self._feed.ended)], timeout=CLOSE_TIMEOUT_S)
 

@@ -34,11 +34,19 @@ _VERSION = 1
 
 
 class RoleChange(NamedTuple):
-    """A role has moved to a newer term. `seen` is the time of day in UTC, `node` the watcher's node.
+    """A report that a role has entered a new term.
 
-    `previous_term` is the last term reported to the sink before, or 0. Terms in between are not known.
-    `address` and `tags` are the holder's in Serf at the time `seen`: None and empty if the role is vacant or
-    Serf does not know the holder. Terms count within one `polity`.
+    Attributes:
+        polity: The cluster ID, in hex. Terms are comparable only within one cluster.
+        role: The name of the role.
+        term: The new term, which can be used as a fencing token.
+        holder: The node that holds the role, or None if the role is vacant.
+        previous_term: The term that was reported before this one, or 0. Any terms in between are unknown.
+        seen: When the watcher saw the change, as an ISO 8601 time in UTC.
+        node: The node on which the watcher runs.
+        address: The holder's IP address in Serf at that time. None if the role is vacant or Serf does not
+            know the holder.
+        tags: The holder's Serf tags at that time. Empty in the same cases.
     """
 
     polity: str
@@ -52,7 +60,11 @@ class RoleChange(NamedTuple):
     tags: Mapping[str, str] = {}
 
     def data(self) -> dict[str, object]:
-        """Return the JSON object that sinks deliver."""
+        """Convert the change for JSON output.
+
+        Returns:
+            The object that `polity watch --json` prints and a webhook receives.
+        """
         return {
             "command": "watch",
             "role": self.role,

@@ -1,1 +1,1 @@
-"""What commands share: options, the invocation, signals, and output."""
+"""Provides what all commands share: options, the cluster connection, signal handling and output."""

@@ -1,4 +1,4 @@
-"""What a command prints when it is done, and the exit code that goes with it."""
+"""Defines the result of a command, prints it as text or JSON, and determines the exit code."""
 
 import json
 from collections.abc import Mapping

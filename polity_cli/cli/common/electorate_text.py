@@ -1,4 +1,4 @@
-"""Describes electorates in the text that `polity found`, `elect` and `voters` print."""
+"""Formats the voter list (`Electorate`) for the output of `polity found`, `elect` and `voters`."""
 
 from polity_cli.consensus.electorate import Electorate, VoterSet
 
@@ -9,9 +9,9 @@ def counted(count: int, noun: str) -> str:
 
 
 def size_of(roll: VoterSet, answering: int | None = None) -> str:
-    """Describe a roll: the number of voters, the quorum, and how many voters may fail.
+    """Describe a set of voters: how many there are, the quorum, and how many may fail.
 
-    `answering` voters answer and can write now. Without it, the text is about the roll at its best.
+    `answering` is the number of voters that currently answer and can write. It defaults to all of them.
     """
     if answering is not None and answering < roll.n:
         spare = answering - roll.q
@@ -22,7 +22,7 @@ def size_of(roll: VoterSet, answering: int | None = None) -> str:
 
 
 def founded(electorate: Electorate, *, is_new: bool = True) -> str:
-    """Return the sentence that announces a founded polity, with its voters and its quorum."""
+    """Return the sentence that announces a bootstrapped cluster, with its voters and its quorum."""
     roll = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (

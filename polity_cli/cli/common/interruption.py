@@ -16,7 +16,7 @@ from polity_cli.system.stop import Stop
 _GRACE_S = 2.0
 """An interrupted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
 _AFTER_DESTRUCTOR_S = 0.01
-"""Long enough to leave the destructor. An exception that hits another one returns once more."""
+"""The delay before raising again, which is long enough to leave the destructor."""
 
 
 class Interrupted(BaseException):
@@ -65,9 +65,9 @@ class Interruption(Stop):
         self._ignores_signals = False
 
     def end_at_once(self) -> None:
-        """Let a signal end the command wherever it is, because a repetition finishes the job.
+        """Make a signal abort the command immediately. This is for commands that are safe to repeat.
 
-        Ctrl-C also ends a child such as `systemctl`, which the command must not take for a failed step.
+        Ctrl-C also kills a child such as `systemctl`, which the command must not mistake for a failed step.
         """
         self._is_repeatable = True
         handle_stop_signals(self._on_signal)

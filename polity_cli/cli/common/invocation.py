@@ -1,6 +1,6 @@
-"""One invocation of a command: its connection, deadline, signals and progress line, and how it reports.
+"""Manages one invocation of a command: its connection, deadline, signals, progress line and result.
 
-A command looks like this:
+A command uses it like this:
 
     with open_invocation("roles", options) as invocation:
         session = invocation.connect()
@@ -73,7 +73,7 @@ class Invocation:
         return round(monotonic() - self._started, 3)
 
     def client(self) -> Client:
-        """The command's client. If this node's disk hangs, it asks the other nodes alone."""
+        """Return the command's client, which bypasses the local ledger if this node's disk hangs."""
         if self._client is None:
             self._client = Client(self.settings)
             if self.command not in _NEED_LEDGER and self._client.avoid_hung_disk(self._disk_limit_s):
@@ -108,7 +108,7 @@ class Invocation:
         return session
 
     def patience(self) -> RetryLoop:
-        """For work that waits for other nodes. It says what it waits for, in a log too."""
+        """Return a retry loop for waiting on other nodes. It prints each reason for waiting to stderr."""
         self.connect()
         self.close()
         client = self._client
@@ -161,7 +161,7 @@ class Invocation:
             yield
 
     def with_retries(self, operation: Callable[[], T]) -> T:
-        """Call `operation`. With --wait, retry while too few voters answer for a quorum or a founding."""
+        """Call `operation`. With --wait, retry while too few voters answer to decide or to bootstrap."""
         while True:
             try:
                 return operation()

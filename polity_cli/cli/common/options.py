@@ -1,4 +1,4 @@
-"""Command line options that several commands share, and the layout of their help pages."""
+"""Defines the options that several commands share, the exit codes, and the layout of help pages."""
 
 from collections.abc import Callable
 from functools import wraps

@@ -1,4 +1,4 @@
-"""`--watch` of `polity roles` and `polity voters`: prints the answer again whenever it changes."""
+"""Implements `--watch` for `polity roles` and `polity voters` by printing the result whenever it changes."""
 
 import json
 from collections.abc import Callable

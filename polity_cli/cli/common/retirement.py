@@ -1,4 +1,4 @@
-"""The last step of `polity job remove` and `polity service remove`."""
+"""Retires a role when `polity job remove` or `polity service remove` has removed it from its last node."""
 
 from collections.abc import Mapping
 
@@ -10,7 +10,10 @@ from polity_cli.errors import PolityError
 
 
 def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tuple[bool, str]:
-    """Whether the role is retired, and a sentence on that. `options` are those of the removed unit."""
+    """Retire the role if no other node has it. Return whether it was retired, and a message for the user.
+
+    `options` are the stored options of the removed unit, which identify its cluster.
+    """
     invocation.restart_clock()
     try:
         invocation.settings = Location(*map(options.get, Location._fields)).settings()

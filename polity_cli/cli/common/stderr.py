@@ -1,7 +1,7 @@
-"""Writes to stderr in a thread, so that no full pipe, stopped terminal or hung disk holds up a holder.
+"""Writes to stderr from a thread, so that a full pipe, stopped terminal or hung disk cannot block a holder.
 
-poll(2) would not do: it calls each file writable. The thread takes no lock that the watchdog or the checker
-needs, so the process may still fork them.
+poll(2) is not enough, because it always reports regular files as writable. The thread takes no lock that the
+watchdog or the health checker needs, so it is still safe to fork them.
 """
 
 import _thread

@@ -1,1 +1,1 @@
-"""`polity job` and its commands."""
+"""Implements `polity job` and its subcommands."""

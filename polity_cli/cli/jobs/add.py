@@ -1,4 +1,4 @@
-"""What `polity job add` does with a job: checks it, writes its units, and says when and where it runs."""
+"""Implements `polity job add`: validates the job, writes its units, and reports when and where it runs."""
 
 import os
 from contextlib import nullcontext

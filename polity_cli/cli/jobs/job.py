@@ -1,4 +1,4 @@
-"""`polity job add`, `list`, `logs`, `run` and `remove`, and the command of the units that `add` writes."""
+"""Defines the `polity job` subcommands, including the hidden one that a job's systemd units run."""
 
 from typing import Any
 
@@ -192,6 +192,6 @@ def remove(role: str, dry_run: bool, as_json: bool) -> int:
 @click.option("--manual", "is_manual", is_flag=True)
 @with_location
 def supervise(since: int, is_manual: bool, location: Location, **given: Any) -> int:
-    """The command of the units that `polity job add` writes. Those units outlive upgrades."""
+    """Run a job from its systemd unit. Installed units survive upgrades, so the options must not change."""
     definition = definition_of(given, location)._replace(since=since)
     return job_supervise.carry_out(definition, run_of(definition, given), location, is_manual=is_manual)

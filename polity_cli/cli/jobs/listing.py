@@ -1,4 +1,4 @@
-"""`polity job list`: the jobs in the nodes' reports."""
+"""Implements `polity job list`, which shows the jobs in the nodes' status reports."""
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer

@@ -1,4 +1,4 @@
-"""`polity job logs`: the end of the output of a job's latest attempts."""
+"""Implements `polity job logs`, which shows the saved output of a job's latest attempts."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""The options that define a job. Most are those of `polity run`, with the same checks."""
+"""Parses the options that define a job. Most are shared with `polity run`, and validated in the same way."""
 
 import os
 import re

@@ -1,7 +1,7 @@
-"""Reaches the user of `polity job add` although the shell has redirected its streams.
+"""Gets messages to the user of `polity job add` even if the shell has redirected its output.
 
-In `polity job add ... -- dump | gzip >file 2>&1`, pasted from a crontab, the shell keeps all after `dump`.
-The job is then incomplete, and whatever polity says about that would go into the file.
+If a user pastes `polity job add ... -- dump | gzip >file 2>&1` from a crontab, the shell consumes everything
+after `dump`. The job is then incomplete, and an ordinary warning would end up in the file.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""`polity job remove`: deletes a job's units, and retires its role if no other node has the job."""
+"""Implements `polity job remove`, which deletes a job's units and, on the last node, retires its role."""
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation

@@ -1,4 +1,4 @@
-"""`polity job run`: starts a job's unit, and passes on its output, its result, and Ctrl-C."""
+"""Implements `polity job run`, which starts a job's unit and relays its output, its result and Ctrl-C."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""What the units of a job do: a `polity run` for a slot, whose output is captured."""
+"""Runs a job inside its systemd unit. This is a `polity run` for one slot, with its output captured."""
 
 import os
 from functools import partial

@@ -1,1 +1,1 @@
-"""The commands that move work, or hold it back, for planned changes."""
+"""Implements the commands that move, pause or pin services and jobs for planned maintenance."""

@@ -1,4 +1,4 @@
-"""`polity drain [NODE]`."""
+"""Implements `polity drain`, which moves all services and jobs off a node."""
 
 import click
 

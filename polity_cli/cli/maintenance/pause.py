@@ -1,4 +1,4 @@
-"""`polity pause ROLE`."""
+"""Implements `polity pause`, which stops a service or job on all nodes."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity rebalance`."""
+"""Implements `polity rebalance`, which moves services to their preferred nodes and spreads the rest."""
 
 import click
 

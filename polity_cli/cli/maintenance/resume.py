@@ -1,4 +1,4 @@
-"""`polity resume ROLE`."""
+"""Implements `polity resume`, which lets a paused service or job run again."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""`polity undrain [NODE]`."""
+"""Implements `polity undrain`, which returns a drained node to service."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""`polity upgrade`."""
+"""Implements `polity upgrade`, which switches the running processes to the installed version."""
 
 import click
 

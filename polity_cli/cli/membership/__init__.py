@@ -1,1 +1,1 @@
-"""The commands that decide who votes."""
+"""Implements the commands that bootstrap a cluster, and show or change its voters."""

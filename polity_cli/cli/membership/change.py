@@ -1,4 +1,4 @@
-"""`polity voters add`, `remove`, `replace`, `rule` and `sync`: change the electorate."""
+"""Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list."""
 
 from collections.abc import Callable
 from typing import TypeVar

@@ -1,4 +1,4 @@
-"""`polity dissolve`."""
+"""Implements `polity dissolve`, which takes a node out of its cluster so that it can join another."""
 
 from contextlib import closing
 

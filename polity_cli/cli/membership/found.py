@@ -1,4 +1,4 @@
-"""`polity found`."""
+"""Implements `polity found`, which bootstraps a cluster."""
 
 import click
 from click.core import ParameterSource

@@ -1,4 +1,4 @@
-"""`polity voters tend`, a hidden command: changes the electorate to match the cluster, once."""
+"""Implements the hidden command `polity voters tend`, which updates the voter list once."""
 
 from functools import partial
 from time import monotonic, sleep
@@ -23,10 +23,10 @@ _TICK_S = 0.5
 @click.command("tend", cls=Command, exits=(2, 5, 6, 7, 8, 130), example="polity voters tend", hidden=True)
 @with_options(timeout=60.0)
 def reconcile(options: Options) -> int:
-    """Change the electorate to match the cluster, once, as `polity agent` does regularly.
+    """Update the voter list once to match the cluster, as `polity agent` does regularly.
 
-    The hook starts this command when other commands query its voter. The command also gives back the roles of
-    runs that were killed on this node.
+    polity-hook starts this command when it receives queries. The command also releases the roles of any
+    `polity run` processes that were killed on this node.
     """
     with open_invocation("voters tend", options) as invocation:
         log_to_terminal(prefix="")

@@ -1,4 +1,4 @@
-"""`polity voters rescue`."""
+"""Implements `polity voters rescue`, which rebuilds a cluster from one surviving voter."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity voters`: shows the electorate. The subcommands are in the modules beside this one."""
+"""Implements `polity voters`, which shows the voter list. Its subcommands are in the sibling modules."""
 
 from contextlib import suppress
 from functools import partial

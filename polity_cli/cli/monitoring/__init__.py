@@ -1,1 +1,1 @@
-"""The commands that say whether the work is being done, and `polity clear`."""
+"""Implements the monitoring commands, and `polity clear`, which resets a recorded failure."""

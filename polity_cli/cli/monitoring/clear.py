@@ -1,4 +1,4 @@
-"""`polity clear ROLE`."""
+"""Implements `polity clear`, which makes nodes forget a failed start."""
 
 from contextlib import suppress
 

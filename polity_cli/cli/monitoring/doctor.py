@@ -1,4 +1,4 @@
-"""`polity doctor`."""
+"""Implements `polity doctor`, which prints the results of the checks in `polity_cli.doctor`."""
 
 import click
 

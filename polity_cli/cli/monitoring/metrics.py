@@ -1,4 +1,4 @@
-"""`polity metrics`."""
+"""Implements `polity metrics`, which prints Prometheus metrics on nodes without `polity agent`."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity notify test`."""
+"""Implements `polity notify test`, which sends a test notification."""
 
 import socket
 

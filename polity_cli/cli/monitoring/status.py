@@ -1,4 +1,4 @@
-"""`polity status`."""
+"""Implements `polity status`, which shows the health of the whole cluster."""
 
 import json
 import sys

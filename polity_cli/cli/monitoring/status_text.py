@@ -1,4 +1,4 @@
-"""The screen of `polity status`."""
+"""Formats the text output of `polity status`."""
 
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,1 +1,1 @@
-"""The commands that read or change one role, or list all roles."""
+"""Implements the commands that read or change a role, or list all roles."""

@@ -1,4 +1,4 @@
-"""Tells the reader of `who` and `log` that a role waits for work on another node."""
+"""Adds a note to `polity who` and `polity log` if a service has yet to stop on its previous node."""
 
 from polity_cli.cli.common.terminal import printable
 from polity_cli.client.session import Session

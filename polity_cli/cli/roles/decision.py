@@ -1,4 +1,4 @@
-"""What the commands on one role have in common: retries, look-alike names, and the keys of their JSON."""
+"""Provides what the commands on a single role share: retries, look-alike names and common JSON keys."""
 
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -69,8 +69,8 @@ def decide(
     try:
         outcome = invocation.with_retries(attempt)
     except (NoQuorum, OutcomeUnknown) as error:
-        # No quorum to learn the electorate from, or a founding whose outcome is unknown. Scripts get the same
-        # keys as if the operation itself had ended that way.
+        # Either the voter list could not be read from a quorum, or bootstrapping had an unknown outcome.
+        # Scripts get the same keys as if the operation itself had ended that way.
         is_unknown = isinstance(error, OutcomeUnknown)
         verdict = Verdict.UNKNOWN if is_unknown else Verdict.NO_QUORUM
         outcome = Outcome(verdict, None, None, frozenset(), frozenset(), 0, 0, 0, may_take_effect=is_unknown)

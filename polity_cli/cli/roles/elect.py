@@ -1,4 +1,4 @@
-"""`polity elect ROLE`."""
+"""Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""`polity forget ROLE`."""
+"""Implements `polity forget`, which retires a role that is no longer used."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""`polity guard`."""
+"""Implements `polity guard`, which enforces terms as fencing tokens."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity log ROLE`."""
+"""Implements `polity log`, which shows the history of a role."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

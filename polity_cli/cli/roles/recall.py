@@ -1,4 +1,4 @@
-"""`polity recall ROLE`."""
+"""Implements `polity recall`, which takes a role away from its holder."""
 
 from functools import partial
 

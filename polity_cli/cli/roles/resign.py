@@ -1,4 +1,4 @@
-"""`polity resign ROLE`."""
+"""Implements `polity resign`, which releases a role that this node holds."""
 
 from collections.abc import Callable
 from functools import partial

@@ -1,4 +1,4 @@
-"""`polity roles`."""
+"""Implements `polity roles`, which lists all roles with their holders."""
 
 from collections.abc import Sequence
 from functools import partial

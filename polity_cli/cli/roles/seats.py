@@ -1,4 +1,4 @@
-"""`polity elect` and `polity resign` on a role with several seats, and seats in JSON."""
+"""Implements `--max` for `polity elect` and `polity resign`, and formats seats as JSON."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -36,7 +36,7 @@ class OnSeats:
         return decision._replace(error=all_held(self._session, self.seating))
 
     def resign(self) -> RoleOutcome:
-        """Give back all seats of this node."""
+        """Release all seats that this node holds."""
         return self._decide(Purpose.RECALL, self._choice.resign)
 
     def _decide(self, purpose: Purpose, operation: Operation) -> RoleOutcome:

@@ -1,4 +1,4 @@
-"""`polity succeed`."""
+"""Implements `polity succeed`, which runs the configured failover once."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity transfer ROLE --to NODE`."""
+"""Implements `polity transfer`, which moves a role to another node."""
 
 from functools import partial
 

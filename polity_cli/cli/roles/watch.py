@@ -1,4 +1,4 @@
-"""`polity watch [ROLE...]`."""
+"""Implements `polity watch`, which reports changes of holders to stdout, a command or a webhook."""
 
 import hashlib
 import json

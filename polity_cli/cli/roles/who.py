@@ -1,4 +1,4 @@
-"""`polity who ROLE`."""
+"""Implements `polity who`, which shows the holder and the standbys of a role."""
 
 import sys
 from collections.abc import Sequence
@@ -33,9 +33,9 @@ from polity_cli.view.view import View
 from polity_cli.voter.ledger import Ledger
 
 _MIN_QUEUE_S = 0.05
-"""A quorum of agents answers in a millisecond, which is too short a limit on a busy machine."""
+"""The minimum wait for the standby list. The quorum's own response time, often 1 ms, is too short."""
 _MAX_QUEUE_S = 1.0
-"""Voters of earlier versions never name the queue, and the holder is known already."""
+"""The maximum wait for the standby list, because voters of earlier versions never send it."""
 _UNKNOWN = {
     **holder_and_term(None),
     "source": "quorum",

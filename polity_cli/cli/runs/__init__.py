@@ -1,1 +1,1 @@
-"""`polity run`, and `polity slots`, which lists its past runs."""
+"""Implements `polity run`, and `polity slots`, which lists past scheduled runs."""

@@ -1,4 +1,4 @@
-"""What `polity run` does with its job: checks it, runs it, and turns the result into an exit code."""
+"""Validates and runs the command of `polity run`, and turns the result into an exit code."""
 
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The options that `polity run` and `polity service add` share."""
+"""Defines the health check and lease options that `polity run` and `polity service add` share."""
 
 from collections.abc import Callable
 

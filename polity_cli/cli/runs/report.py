@@ -1,4 +1,4 @@
-"""The report of `polity run --report`: its content, and how it is written to a file, a pipe or a device."""
+"""Builds the JSON report of `polity run --report`, and writes it to a file, a pipe or a device."""
 
 import errno
 import json

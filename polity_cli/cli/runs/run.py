@@ -1,4 +1,4 @@
-"""`polity run ROLE -- CMD...`."""
+"""Defines `polity run`, which runs a command while holding a role, and validates its options."""
 
 import signal
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""`polity slots ROLE`."""
+"""Implements `polity slots`, which lists the latest scheduled runs of a job."""
 
 from collections.abc import Sequence
 

@@ -1,1 +1,1 @@
-"""`polity service` and its commands."""
+"""Implements `polity service` and its subcommands."""

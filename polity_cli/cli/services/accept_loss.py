@@ -1,4 +1,4 @@
-"""`polity service accept-loss`."""
+"""Implements `polity service accept-loss`, which lets a service start on an outdated DRBD replica."""
 
 import click
 

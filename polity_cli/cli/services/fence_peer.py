@@ -1,4 +1,7 @@
-"""`polity service fence-peer`, which DRBD runs. Its name stands in users' files, so it stays."""
+"""Implements `polity service fence-peer`, the handler that DRBD runs when it loses its peer.
+
+Users' DRBD configuration files contain the command's name, so it must not change.
+"""
 
 import os
 import syslog
@@ -19,7 +22,7 @@ _REFUSED = 1
 
 @click.command(hidden=True)
 def fence_peer() -> int:
-    """Exit with 4 if this half of $DRBD_RESOURCE may work without its peer, and else with 1."""
+    """Exit with status 4 if this replica of $DRBD_RESOURCE may continue without its peer, otherwise 1."""
     resource = os.environ.get("DRBD_RESOURCE", "")
     try:
         refusal = _answer(resource)

@@ -1,4 +1,4 @@
-"""`polity service list`."""
+"""Implements `polity service list`, which shows the services in the nodes' status reports."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -78,7 +78,7 @@ def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedSe
 
 
 def _own_ties() -> list[WorkReport]:
-    """Read this node's ties from their files. A supervisor reports nothing beside a hook, or if it is old."""
+    """Read this node's services from their files, because old supervisors and hook nodes send no reports."""
     try:
         definitions = [tie.definition() for tie in ManagedService.all()]
     except (PolityError, OSError):

@@ -1,4 +1,4 @@
-"""The options of a tie, which `polity service add` stores and its supervisor reads again."""
+"""Defines the options of a managed service, which `polity service add` stores and its supervisor reads."""
 
 from functools import wraps
 from typing import Any
@@ -34,7 +34,7 @@ dry_run_option = click.option(
 
 
 def with_tie(function: Function) -> Function:
-    """Add the members and the options of a tie, passed as `job` and `definition`. The role may be empty."""
+    """Add the arguments that define a service, passed as `job` and `definition`. The role may be empty."""
 
     @wraps(function)
     def wrapped(

@@ -1,4 +1,4 @@
-"""`polity service reload`."""
+"""Implements `polity service reload`, which replaces supervisors without stopping their services."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`polity service remove`."""
+"""Implements `polity service remove`, which stops managing a service on this node."""
 
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -60,7 +60,7 @@ def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
 
 
 def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
-    """Untie the members, or show what that would do. Raises PolityError."""
+    """Remove the service, or show what that would do. Raises PolityError."""
     target, name = uninstall.find(name, as_root=not dry_run)
     if target is None:
         untied = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}

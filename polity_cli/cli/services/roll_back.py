@@ -1,4 +1,4 @@
-"""`polity service roll-back`, which a supervisor runs when a change to its service has failed."""
+"""Implements `polity service roll-back`, which a supervisor runs when a change to its service fails."""
 
 import click
 

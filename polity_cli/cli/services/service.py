@@ -1,4 +1,4 @@
-"""The group of the commands of `polity service`."""
+"""Defines the `polity service` command group, which loads its subcommands on demand."""
 
 from importlib import import_module
 

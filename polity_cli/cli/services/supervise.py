@@ -1,4 +1,4 @@
-"""`polity service supervise`, the command of the unit that `polity service add` writes."""
+"""Implements `polity service supervise`, the hidden command that a supervisor's systemd unit runs."""
 
 import click
 
@@ -17,7 +17,7 @@ from polity_cli.units.supervisor import program
 @with_tie
 @with_location
 def supervise(job: Job, definition: Definition, location: Location) -> int:
-    """Stand by and work for one tie. The units that start this outlive upgrades, so its options stay."""
+    """Supervise one service. Installed units survive upgrades, so the options must not change."""
     terminal.log_to_terminal(prefix="")
     terminal.never_wait_for_stderr()
     program.supervise(job, definition, location.settings)

@@ -1,4 +1,4 @@
-"""`polity service test-fence`."""
+"""Implements `polity service test-fence`, which tests the disk or watchdog fence of this node."""
 
 import os
 from typing import NoReturn

@@ -1,4 +1,4 @@
-"""`polity service unblock`."""
+"""Implements `polity service unblock`, with which an operator confirms that a service has stopped."""
 
 from functools import partial
 

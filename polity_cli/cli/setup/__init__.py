@@ -1,1 +1,1 @@
-"""The commands that set up a node, run its agent, or show a cluster as a demo."""
+"""Implements the commands that set up a node, run `polity agent`, or start a demo cluster."""

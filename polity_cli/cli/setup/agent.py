@@ -1,4 +1,4 @@
-"""`polity agent`."""
+"""Implements `polity agent`, which starts the daemon, or checks or reloads its configuration."""
 
 import os
 

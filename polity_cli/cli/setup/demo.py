@@ -1,7 +1,7 @@
-"""`polity demo`: a guided tour on a cluster of real Serf agents.
+"""Implements `polity demo`, a guided tour of a local cluster of real Serf agents.
 
-Each command that the tour shows really runs, on the node named before the `$`, and its real output follows.
-The tour fails with exit code 1 if a command has an unexpected result.
+The tour runs each command that it shows, on the node named in the prompt, and prints the real output. It
+exits with status 1 if a command has an unexpected result.
 """
 
 import os

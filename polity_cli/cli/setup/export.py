@@ -1,4 +1,4 @@
-"""`polity export`."""
+"""Implements `polity export`, which prints this node's services and jobs as a shell script."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""`polity init`."""
+"""Implements `polity init`, which sets up the first node of a cluster."""
 
 import sys
 
@@ -86,7 +86,7 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
 
 
 def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
-    """A node keeps its keys: with others it would lose its cluster."""
+    """Return the encryption keys to use. Existing keys are kept, or the node would lose its cluster."""
     current = current_keys(machine)
     if given and (current or machine.peers) and set(current).isdisjoint(given):
         raise BadInput(
@@ -101,9 +101,10 @@ def _has_plan(machine: LocalMachine) -> bool:
 
 
 def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: bool) -> None:
-    """A node that is cut off and has lost its ledger must not found a second polity.
+    """Refuse --expect 1 if this may be a partitioned node that has lost its ledger.
 
-    Serf forgets nodes that have failed, so after the first run nothing shows that the node was always alone.
+    Such a node would bootstrap a second cluster. Serf forgets failed nodes, so after the first setup there is
+    no way to prove that the node has always been alone.
     """
     if not node.votes:
         raise BadInput("--expect 1 makes this node the only voter", hint="omit --no-vote")

@@ -1,4 +1,4 @@
-"""`polity join`."""
+"""Implements `polity join`, which sets up a node and joins it to an existing cluster."""
 
 import getpass
 import select

@@ -1,4 +1,4 @@
-"""What `polity init` and `polity join` share: their options, their last steps, and their answer."""
+"""Provides the options, final steps and output that `polity init` and `polity join` share."""
 
 import os
 from collections.abc import Callable, Iterator

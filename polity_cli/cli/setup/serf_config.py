@@ -1,4 +1,4 @@
-"""`polity serf-config`."""
+"""Implements `polity serf-config`, which prints the Serf configuration for a voter."""
 
 import json
 import os
