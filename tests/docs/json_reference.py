@@ -693,7 +693,7 @@ _HEAD = """\
 
 - Retry after 5, assume nothing after 6, and raise an alarm for 7 and 8. After 1, run the command again with
   `POLITY_DEBUG=1`, and report the bug.
-- [`polity run`](../guides/locks.md#exit-codes) and `polity guard` pass on the exit code of their command.
+- [`polity run`](locks.md#exit-codes) and `polity guard` pass on the exit code of their command.
   Each
   command's `--help` lists its codes.
 - A command that has reached its outcome exits with that code, even after a signal or with a closed stdout.
