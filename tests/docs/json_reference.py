@@ -1,8 +1,7 @@
-"""The keys of every JSON answer: the source of docs/reference/json.md, and of the check of answers in tests.
+"""Describes the keys of all JSON output. Tests validate real output against these tables.
 
-A kind is `text`, `count` (a whole number from 0), `number`, `yes/no`, `texts by name`,
-words separated by `|` (one of them),
-the name of a shape, or any of these with `?` (or null) or in brackets (a list of them).
+A key's kind is `text`, `count` (a non-negative integer), `number`, `yes/no`, `texts by name`, alternatives
+separated by `|`, or the name of an object in PARTS. A trailing `?` allows null, and brackets mean a list.
 
     python -m tests.docs.json_reference > docs/reference/json.md
 """
@@ -10,13 +9,13 @@ the name of a shape, or any of these with `?` (or null) or in brackets (a list o
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.cli.common.options import EXIT_CODES
 from polity_cli.wire.mirrors import MirrorState
-from tests.docs.cli_reference import fill
+from tests.docs.cli_reference import table
 
 
 class Key(NamedTuple):
@@ -34,26 +33,26 @@ def _more(name: str, kind: str, meaning: str = "") -> Key:
 
 OPERATION = (
     Key("votes", "votes"),
-    Key("round_trips", "count", "rounds of messages to all voters"),
-    Key("seconds", "number", "from start to answer"),
+    Key("round_trips", "count", "the number of message rounds with the voters"),
+    Key("seconds", "number", "how long the command took"),
     _more("silent", "[text]", "nodes whose voters did not answer the last query"),
-    _more("may_take_effect", "yes/no", "the outcome is `unknown`"),
+    _more("may_take_effect", "yes/no", "true if the outcome is `unknown`"),
 )
-_SECONDS = _more("seconds", "number", "from start to answer")
+_SECONDS = _more("seconds", "number", "how long the command took")
 _HINT = _more("hint", "text")
 
 _DRAINED = _more("drained", "[text]?")
-_WAITING = _more("waiting", "[text]?", "the nodes that stand by, the next one first")
+_WAITING = _more("waiting", "[text]?", "the standbys, in failover order")
 
 _SETUP = (
     Key(
-        "outcome", "ready|waiting|not_started|dry_run", "`waiting`: the node works, and more voters must join"
+        "outcome", "ready|waiting|not_started|dry_run", "`waiting`: the node is up, but more voters must join"
     ),
     Key("node", "text"),
     Key("address", "text", "the node's address and port"),
     Key("files", "[text]"),
-    _more("commands", "[text]", "the calls of `systemctl`"),
-    _more("by_hand", "[text]", "what you must start"),
+    _more("commands", "[text]", "the `systemctl` commands"),
+    _more("by_hand", "[text]", "the programs that you must start yourself"),
     _HINT,
 )
 
@@ -61,25 +60,25 @@ _ROLE_NAME = Key("role", "text")
 _HOLDER = Key(
     "holder",
     "text?",
-    "null if the role is vacant, and with `no_quorum` and `unknown` if it is not known",
+    "the node that holds the role; null if it is vacant, or not known after `no_quorum` or `unknown`",
 )
-_TERM = "the fencing token, which grows with each change and may skip numbers; null if unknown"
-_SOURCE = Key("source", "quorum|ledger", "`ledger`: this node's ledger, maybe out of date")
+_TERM = "the fencing token, which increases with each change and may skip numbers; null if unknown"
+_SOURCE = Key("source", "quorum|ledger", "`ledger`: read from this node's ledger, which may be out of date")
 _HOLDER_STATUS = _more(
     "holder_status",
     "text?",
-    "alive, leaving, left or failed in Serf; null if Serf was not asked",
+    "the holder's status in Serf: `alive`, `leaving`, `left` or `failed`; null if Serf was not asked",
 )
 
 _CONTACT = (
     Key("address", "text?", "the holder's IP address in Serf"),
-    Key("tags", "texts by name", "the holder's tags in Serf, except that of its agent's port"),
+    Key("tags", "texts by name", "the holder's Serf tags, except the one for the port of `polity agent`"),
 )
 
 _SEATS = Key(
     "seats",
     "[seat]?",
-    "null without --max; else the seats that `elect` has got or `resign` has given back, and all seats for "
+    "null without `--max`. Otherwise the seats that `elect` acquired or `resign` released, or all seats for "
     "`who`. The other keys then describe one seat",
 )
 
@@ -94,50 +93,54 @@ _ROLE = (
 
 _SLOT = (
     Key("slot", "text"),
-    Key("attempt", "count", "1, or more after `--retries` or `--rerun`"),
+    Key("attempt", "count", "the attempt number: 1, or higher after `--retries` or `--rerun`"),
     Key(
         "fate",
         "running|ended|cut_off|missed|paused|unknown",
-        "`cut_off`: the role was lost, polity was killed, or the lease is over; `unknown`: the slot "
-        "was used, and the voters no longer know how the command ended",
+        "`cut_off`: interrupted because the role was lost, polity was killed, or the lease expired. "
+        "`unknown`: the run started, but the voters no longer have its result",
     ),
-    Key("node", "text?", "where the command started; null for a missed slot, like the following keys"),
+    Key(
+        "node",
+        "text?",
+        "where the command started; for a missed run, this and the following nullable keys are null",
+    ),
     Key("term", "count?", _TERM),
-    Key("begun", "text?", "by the voters' clocks"),
-    Key("ended", "text?", "when the command ended, or a run took the role over; null until then"),
-    Key("exit_code", "count?", "null unless `fate` is `ended`"),
+    Key("begun", "text?", "the start time, by the voters' clocks"),
+    Key("ended", "text?", "when the command exited, or another process took the role over; null until then"),
+    Key("exit_code", "count?", "the command's exit code; null unless `fate` is `ended`"),
     Key(
         "reason",
         "text",
-        "why the command was cut off, or which other line used a missed slot",
+        "why the command was interrupted, or which other schedule used a missed slot",
     ),
 )
 _ELECTORATE = (
     Key("polity", "text"),
-    Key("epoch", "count", "the number of the electorate"),
-    Key("quorum", "count", "votes in a quorum"),
+    Key("epoch", "count", "the version of the voter list"),
+    Key("quorum", "count", "the number of votes that a decision needs"),
     Key("population", "count"),
     Key("may_fail", "count", "how many of the answering voters may still fail"),
-    Key("voters", "[voter]", "the voters, and other nodes that answer as one"),
+    Key("voters", "[voter]", "the voters, and any other nodes that are set up to vote and answer"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
     _more("has_quorum", "yes/no"),
     _more(
         "is_changing",
         "yes/no",
-        "decisions need the old and the new voters now",
+        "true while decisions need both the old and the new voters",
     ),
     _more("rule", "text"),
     _HINT,
 )
 
-_WORK = Key("work", "work?", "null without a quorum")
+_WORK = Key("work", "work?", "services, jobs and their problems; null without a quorum")
 _NODES = _more("nodes", "[member]")
 
 PARTS: dict[str, tuple[Key, ...]] = {
     "work": (
-        Key("level", "ok|warning|error", "of the worst problem"),
+        Key("level", "ok|warning|error", "the level of the worst problem"),
         _more("headline", "text"),
-        Key("problems", "[problem]", "errors first"),
+        Key("problems", "[problem]", "the problems, errors first"),
         Key("services", "[service]"),
         Key("jobs", "[job]"),
         _more("held", "[service]", "other roles with a holder"),
@@ -151,55 +154,63 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("schedule", "text"),
         Key("time_zone", "text"),
         Key("next", "text?"),
-        Key("nodes", "[text]", "those with this schedule and command"),
-        Key("added", "yes/no", "by `polity job add`"),
-        Key("argv", "[text]?", "only on a node that has the job"),
+        Key("nodes", "[text]", "the nodes that have this schedule and command"),
+        Key("added", "yes/no", "whether it was added with `polity job add`"),
+        Key("argv", "[text]?", "the command; null unless this node has the job"),
         Key("with", "text?", "the service on whose node it runs"),
-        Key("problems", "texts by name", "by node"),
+        Key("problems", "texts by name", "the job's problem on each node that has one"),
     ),
     "job output": (
         Key("run", "slot"),
         Key("state", "shown|private|not_kept|not_added|unreadable|no_answer"),
-        Key("output", "text?", "the last 32 KiB"),
+        Key("output", "text?", "the last 32 KiB of the output"),
         Key("bytes", "count", "the size of the whole output, if shown"),
     ),
     "maintenance": (
         Key("name", "text"),
         Key("reason", "text"),
-        Key("since", "text?", "by the voters' clocks"),
+        Key("since", "text?", "the start time, by the voters' clocks"),
     ),
     "problem": (
         Key("level", "warning|error"),
         Key("kind", "text", "see [status.md](../operations/status.md#problems)"),
-        Key("role", "text?", "null for the cluster"),
-        _more("node", "text?", "the node that has the problem, if it is one node's"),
+        Key("role", "text?", "the affected role; null for a problem of the whole cluster"),
+        _more("node", "text?", "the affected node, if the problem concerns a single node"),
         _more("text", "text"),
         _more("hint", "text"),
     ),
     "service": (
         _ROLE_NAME,
-        Key("state", "running|starting|finished|paused|down|idle|crashing|held", "`held`: no service"),
-        Key("is_stopped", "yes/no", "it is stopped under a pin or during a job. `state` is then `starting`"),
+        Key(
+            "state",
+            "running|starting|finished|paused|down|idle|crashing|held",
+            "`held`: the role has a holder, but is not a service",
+        ),
+        Key(
+            "is_stopped",
+            "yes/no",
+            "whether it is stopped while pinned or during a job. `state` is then `starting`",
+        ),
         _more("stopping_on", "text?", "where it is still stopping. `state` is then `starting` or `paused`"),
-        Key("holders", "[text]", "one for each held seat"),
-        _more("seats", "count", "`--max`"),
+        Key("holders", "[text]", "the holder of each held seat"),
+        _more("seats", "count", "the value of `--max`"),
         _SINCE,
-        Key("standbys", "[text]?", "the next one first"),
-        _more("unfit", "texts by name", "what speaks against a start, by node"),
-        Key("drained_standbys", "[text]", "drained nodes whose runs are fit"),
+        Key("standbys", "[text]?", "the standbys, in failover order"),
+        _more("unfit", "texts by name", "why each listed node is not eligible to take over"),
+        Key("drained_standbys", "[text]", "drained nodes that would otherwise be eligible standbys"),
         _more("is_up", "yes/no?", "whether a holder has seen it up; null if the holder reports nothing"),
-        _more("members", "[text]", "the addresses and units of `polity service add`"),
-        _more("restarts", "count", "restarts in place, in the last ten minutes"),
+        _more("members", "[text]", "the virtual IPs and units of a managed service"),
+        _more("restarts", "count", "the number of restarts on the same node in the last ten minutes"),
         _more("mirror", "mirror?", "the disk that DRBD mirrors, with `--fence disk`"),
     ),
     "mirror": (
         _more("resource", "text"),
-        _more("state", "|".join(MirrorState), "as the half that is worse off reports it"),
-        _more("percent", "count", "100 if both copies are current; else the progress of a resync"),
-        _more("only_copy_on", "text?", "the node with the only current copy"),
-        _more("since", "text?", "since when it has that"),
+        _more("state", "|".join(MirrorState), "the worse of the states that the two DRBD nodes report"),
+        _more("percent", "count", "100 if both replicas are up to date, otherwise the progress of a resync"),
+        _more("only_copy_on", "text?", "the node with the only up-to-date copy"),
+        _more("since", "text?", "since when that node has had the only up-to-date copy"),
     ),
-    "work event": (Key("seen", "text", "its time"), Key("node", "text"), Key("text", "text")),
+    "work event": (Key("seen", "text", "the time of the event"), Key("node", "text"), Key("text", "text")),
     "pinned seat": (Key("role", "text"), Key("node", "text")),
     "supervisor": (
         Key("role", "text"),
@@ -209,23 +220,31 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "node's service": (
         _ROLE_NAME,
         Key("node", "text"),
-        Key("origin", "text", "`tie` for `polity service add`, `run`, or `block` for Python"),
+        Key(
+            "origin",
+            "text",
+            "`tie` for `polity service add`, `run` for `polity run`, or `block` for the Python library",
+        ),
         Key("members", "[text]"),
-        Key("lease", "count?", "in seconds"),
+        Key("lease", "count?", "the lease, in seconds"),
         Key("fence", "text?"),
-        Key("prefer", "text?", "the service's home"),
-        Key("phase", "text?", "standby, unfit, starting, up, stopping, blocked, stopped or ended"),
-        Key("unfit", "text", "what speaks against a start there"),
+        Key("prefer", "text?", "the preferred node"),
+        Key(
+            "phase",
+            "text?",
+            "`standby`, `unfit`, `starting`, `up`, `stopping`, `blocked`, `stopped` or `ended`",
+        ),
+        Key("unfit", "text", "why this node is not eligible to take over"),
     ),
     "move": (_ROLE_NAME, Key("from", "text"), Key("to", "text"), Key("is_home", "yes/no")),
     "job": (
         _ROLE_NAME,
         Key("state", "done|running|paused|unknown|failed|cut_off|missed|overrun"),
-        _more("line", "text?", "its cron line"),
+        _more("line", "text?", "the cron schedule"),
         _more("zone", "text?"),
         Key("last", "slot?"),
         Key("next", "text?"),
-        _more("last_success", "text?", "null if no success is known"),
+        _more("last_success", "text?", "the time of the last successful run; null if none is known"),
         _more("failures", "count", "attempts that have failed in a row"),
         _more("nodes", "[text]", "the nodes that report a schedule"),
     ),
@@ -233,14 +252,18 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("node", "text"),
         _more("status", "text"),
         _more("is_voter", "yes/no"),
-        _more("has_report", "yes/no", "without a report, the node's disk, clock and starts are not known"),
+        _more(
+            "has_report",
+            "yes/no",
+            "whether it sends status reports, without which its disk, clock and failed starts are unknown",
+        ),
         _more("version", "text?"),
     ),
     "votes": (
         Key("yes", "count", "voters that agreed"),
-        Key("no", "count", "voters that named another holder"),
-        Key("required", "count", "votes in a quorum; 0 if the electorate is unknown"),
-        Key("population", "count", "0 if the electorate is unknown"),
+        Key("no", "count", "voters that reported another holder"),
+        Key("required", "count", "the number of votes needed; 0 if the voter list is unknown"),
+        Key("population", "count", "the number of voters; 0 if the voter list is unknown"),
     ),
     "role": (*_ROLE, _HOLDER_STATUS),
     "seat": (Key("seat", "count", "the seat's number, from 1"), *_ROLE[:3]),
@@ -248,11 +271,13 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "tenure": (
         Key("term", "count", _TERM),
         _HOLDER,
-        Key("seen", "text", "start of the tenure by the voters' clocks"),
+        Key("seen", "text", "when the term began, by the voters' clocks"),
         Key("reason", "text"),
         Key("slot", "text?"),
-        _more("transferred", "yes/no", "the role passed from node to node without a vacancy"),
-        _more("taken_over", "yes/no", "polity did that, because the holder was gone"),
+        _more(
+            "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
+        ),
+        _more("taken_over", "yes/no", "whether that move was an automatic failover"),
     ),
     "slot": _SLOT,
     "role's slot": (_ROLE_NAME, *_SLOT),
@@ -260,23 +285,27 @@ PARTS: dict[str, tuple[Key, ...]] = {
         *_ROLE[:3],
         _HOLDER_STATUS,
         _SINCE,
-        Key("reason", "text", "why this tenure began"),
+        Key("reason", "text", "why this term began"),
         _WAITING,
         _more(
-            "idle", "lease_over|no_run?", "why [no run works](../operations/status.md#problems) on the holder"
+            "idle",
+            "lease_over|no_run?",
+            "why [nothing is running](../operations/status.md#problems) on the holder",
         ),
-        _more("recall", "text?", "the command that frees the role from a gone or idle holder"),
+        _more("recall", "text?", "the command that frees the role if its holder is gone or idle"),
     ),
     "change": (
         *_ROLE[:3],
         Key(
             "previous_holder",
             "text?",
-            "null if not known",
+            "the previous holder; null if unknown",
         ),
-        Key("at", "text", "by the voters' clocks"),
+        Key("at", "text", "the start time, by the voters' clocks"),
         Key("reason", "text"),
-        _more("transferred", "yes/no", "the role passed from node to node without a vacancy"),
+        _more(
+            "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
+        ),
     ),
     "enrolled": (
         Key("node", "text"),
@@ -286,18 +315,24 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "voter": (
         Key("node", "text"),
         Key("voter", "text"),
-        Key("status", "text", "alive, leaving, left, failed or unknown in Serf"),
-        Key("enrolled", "yes/no", "false if the node answers as a voter but is not in the electorate"),
+        Key("status", "text", "the status in Serf: `alive`, `leaving`, `left`, `failed` or `unknown`"),
+        Key("enrolled", "yes/no", "whether the node is on the voter list"),
         _more("answers", "yes/no"),
         _more("joins", "yes/no", "the current change adds the voter"),
         _more("leaves", "yes/no", "the current change removes the voter"),
-        _more("set_back", "yes/no", "its ledger was rolled back; the voter then counts as silent"),
-        _more("can_write", "yes/no?", "null without a report. A voter that cannot write does not count"),
+        _more(
+            "set_back", "yes/no", "whether its ledger was rolled back, in which case its votes do not count"
+        ),
+        _more(
+            "can_write",
+            "yes/no?",
+            "whether it can write to its disk, which it needs to vote; null without a report",
+        ),
         _more("disk_fault", "text", "why it cannot write"),
     ),
     "size": (
         Key("population", "count"),
-        Key("quorum", "count", "votes in a quorum"),
+        Key("quorum", "count", "the number of votes that a decision needs"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
         Key("answer", "count", "how many voters answered just now"),
     ),
@@ -311,12 +346,12 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "confirmed|accepted|promised",
             "`confirmed`: decided; `accepted`: perhaps decided; `promised`: only the name is known",
         ),
-        _more("accepted", "text", "the ballot of the newest accepted tenure: round, proposer, `/fast`"),
+        _more("accepted", "text", "the ballot of the newest accepted term: round, proposer, `/fast`"),
         _more("promised", "text"),
     ),
     "finding": (
         Key("check", "text"),
-        Key("level", "ok|warn|FAIL", "only FAIL makes the node unfit"),
+        Key("level", "ok|warn|FAIL", "only `FAIL` makes `polity doctor` fail"),
         Key("text", "text"),
         Key("advice", "text"),
     ),
@@ -325,7 +360,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
 _CHANGE = (
     Key("outcome", "changed|unchanged|planned", "`planned` with --dry-run"),
     Key("polity", "text"),
-    Key("epoch", "count", "the number of the electorate"),
+    Key("epoch", "count", "the version of the voter list"),
     Key("before", "size"),
     Key("after", "size"),
     Key("enrols", "[text]", "nodes that become voters"),
@@ -335,10 +370,10 @@ _CHANGE = (
     _SECONDS,
 )
 CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule", "sync"))
-_RETIRED = Key("retired", "yes/no", "whether this was the last node, and the role is forgotten")
+_RETIRED = Key("retired", "yes/no", "whether this was the last node, so that the role was retired")
 _UNIT = (
     Key("unit", "text", "the last service, or else the last mount"),
-    Key("members", "[text]", "addresses and units"),
+    Key("members", "[text]", "the virtual IPs and units"),
     Key("files", "[text]", "the files that change"),
 )
 
@@ -349,27 +384,31 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _NODES,
         _more("node", "text?"),
         _more("asked", "text"),
-        _more("electorate", "electorate?", "as of `voters`"),
+        _more("electorate", "electorate?", "the voter list, as `polity voters` reports it"),
     ),
     "drain": (
         Key("outcome", "drained"),
         Key("node", "text"),
         Key("moved", "[text]"),
-        _more("warnings", "[text]", "the moved services of which it is not known whether they are up"),
+        _more("warnings", "[text]", "the moved services that could not be confirmed to be up"),
         _SECONDS,
     ),
     "rebalance": (
         Key("outcome", "rebalanced|dry_run|incomplete"),
-        Key("moves", "[move]", "in their order; without `--dry-run`, those that have succeeded"),
-        _more("notes", "texts by name", "why a service cannot move, or cannot go home"),
-        _more("warnings", "[text]", "the moved services of which it is not known whether they are up"),
+        Key("moves", "[move]", "the moves in order; without `--dry-run`, only those that succeeded"),
+        _more(
+            "notes",
+            "texts by name",
+            "why each listed service cannot move, or cannot move to its preferred node",
+        ),
+        _more("warnings", "[text]", "the moved services that could not be confirmed to be up"),
         _SECONDS,
     ),
     "notify test": (
         Key("outcome", "sent"),
         Key("node", "text"),
         Key("has_heartbeat", "yes/no", "whether the heartbeat's URL was called too"),
-        Key("warnings", "[text]", "what keeps the agents from sending"),
+        Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
     ),
     "undrain": (
         Key("outcome", "undrained"),
@@ -392,7 +431,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "unpin": (
         Key("outcome", "unpinned|not_pinned"),
-        Key("pins", "[pinned seat]", "those that ended"),
+        Key("pins", "[pinned seat]", "the pins that were removed"),
         _SECONDS,
     ),
     "resume": (Key("outcome", "resumed"), _ROLE_NAME, Key("was_paused", "yes/no"), _SECONDS),
@@ -408,7 +447,11 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "recall": (
         _ROLE_NAME,
-        Key("outcome", "recalled|vacant|guard|no_quorum|unknown", "`guard`: another holder or term"),
+        Key(
+            "outcome",
+            "recalled|vacant|guard|no_quorum|unknown",
+            "`guard`: the holder or the term did not match",
+        ),
         Key("previous_holder", "text?", "the node that lost the role; with `guard`, the holder"),
         Key("term", "count?", _TERM),
         *OPERATION,
@@ -418,7 +461,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "resigned|vacant|guard|no_quorum|unknown",
-            "`guard`: another holder or term",
+            "`guard`: the holder or the term did not match",
         ),
         _HOLDER,
         Key("term", "count?", _TERM),
@@ -430,7 +473,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "transferred|held|vacant|guard|no_quorum|unknown",
-            "`held`: NODE already held the role; `guard`: another holder or term",
+            "`held`: NODE already held the role. `guard`: the holder or the term did not match",
         ),
         _HOLDER,
         Key("previous_holder", "text?", "the node that lost the role"),
@@ -442,20 +485,22 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _ROLE_NAME,
         Key("outcome", "ran|lost|not_started"),
         Key("node", "text?"),
-        Key("term", "count?", "null if the role was not won"),
+        Key("term", "count?", "the term in which the command ran; null if the role was not acquired"),
         _more("slot", "text?"),
         _more("attempt", "count?", "this node's last attempt for the slot, which the other keys describe"),
-        _more("attempts", "[slot]", "the slot's attempts on all nodes, as far as this run has followed them"),
+        _more("attempts", "[slot]", "the slot's attempts on all nodes, as far as this process observed them"),
         Key("exit_code", "count"),
         Key("given_back", "yes/no"),
         Key("reason", "text", "why the command was stopped or not started"),
-        _more("stopped_by", "signal|health_check|max_runtime?", "null if the command ended otherwise"),
+        _more(
+            "stopped_by", "signal|health_check|max_runtime?", "null if the command ended for another reason"
+        ),
         _SECONDS,
     ),
     "who": (
         _ROLE_NAME,
         Key("outcome", "held|vacant|no_quorum"),
-        _more("is_paused", "yes/no?", "it is `vacant` by a pause"),
+        _more("is_paused", "yes/no?", "whether the role is paused; the outcome is then `vacant`"),
         _HOLDER,
         Key("term", "count?", _TERM),
         _SOURCE,
@@ -481,17 +526,21 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "log": (
         _ROLE_NAME,
         Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),
-        Key("tenures", "[tenure]", "newest last"),
-        _more("events", "[work event]", "a service's kills, pins, blocks and the like, newest last"),
-        Key("missing", "[count]", "terms between them that no answering voter knows"),
-        _more("lacks_early_terms", "yes/no", "the same for the terms before them"),
+        Key("tenures", "[tenure]", "the entries, newest last"),
+        _more("events", "[work event]", "events of a service, such as kills, pins and blocks, newest last"),
+        Key("missing", "[count]", "terms between the listed ones that no reachable voter has"),
+        _more("lacks_early_terms", "yes/no", "whether earlier terms are missing for the same reason"),
         _SOURCE,
         _SECONDS,
     ),
     "slots": (
         _ROLE_NAME,
-        Key("outcome", "good|bad|none", "`good`: the latest slot ended with 0, or is running"),
-        Key("slots", "[slot]", "newest last"),
+        Key(
+            "outcome",
+            "good|bad|none",
+            "`good`: the latest run succeeded, is running, or was skipped by a pause",
+        ),
+        Key("slots", "[slot]", "the entries, newest last"),
         _SECONDS,
     ),
     "watch": (
@@ -501,7 +550,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("previous_term", "count", "the last term reported before; 0 if there was none"),
         Key("seen", "text", "when the node saw the change, with milliseconds"),
         Key("node", "text", "the node that reports the change"),
-        Key("polity", "text", "terms count within one polity"),
+        Key("polity", "text", "the cluster ID; terms are comparable only within one cluster"),
         *_CONTACT,
     ),
     "voters": (*_ELECTORATE, _DRAINED, _SECONDS),
@@ -509,25 +558,27 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "voters rescue": (
         Key("outcome", "shown|rescued"),
         Key("node", "text"),
-        Key("voter", "text", "new after a rescue"),
-        Key("polity", "text", "new after a rescue"),
-        Key("epoch", "count", "the number of the electorate"),
-        Key("quorum", "count", "votes in a quorum"),
+        Key("voter", "text", "the ID, which changes with a rescue"),
+        Key("polity", "text", "the ID, which changes with a rescue"),
+        Key("epoch", "count", "the version of the voter list"),
+        Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
         Key("voters", "[enrolled]"),
         Key("roles", "[remembered]"),
         Key("ledger", "text"),
-        Key("old_polity", "text?", "null with --show"),
-        Key("kept", "text?", "the old ledger's copy; null with --show"),
-        Key("record", "text?", "the rescue's record; null with --show"),
+        Key("old_polity", "text?", "the previous cluster ID; null with `--show`"),
+        Key("kept", "text?", "the path of the saved ledger; null with `--show`"),
+        Key("record", "text?", "the path of the record of the rescue; null with `--show`"),
     ),
     "service add": (
         Key("outcome", "running|standing_by|waiting|dry_run", ""),
         Key("role", "text", ""),
         *_UNIT,
-        Key("interrupts", "yes/no", "whether the line stops members that run on this node"),
-        Key("adopts", "yes/no", "whether members that ran here without a role keep running under it"),
-        Key("holds", "yes/no", "whether this node ran the members under their role before the command"),
+        Key("interrupts", "yes/no", "whether the change stops resources that are running on this node"),
+        Key(
+            "adopts", "yes/no", "whether unmanaged resources that were running here keep running under polity"
+        ),
+        Key("holds", "yes/no", "whether this node was already running the service as its holder"),
     ),
     "service reload": (Key("outcome", "reloaded|incomplete"), Key("supervisors", "[supervisor]")),
     "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT, _RETIRED),
@@ -535,29 +586,29 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "clear": (
         Key("outcome", "cleared"),
         _ROLE_NAME,
-        Key("cleared", "[text]", "the nodes that have forgotten something"),
-        Key("silent", "[text]", "the nodes whose agents have not answered"),
+        Key("cleared", "[text]", "the nodes on which something was cleared"),
+        Key("silent", "[text]", "the nodes on which `polity agent` did not answer"),
     ),
     "service accept-loss": (Key("outcome", "accepted|not_stale"), Key("role", "text"), Key("node", "text")),
     "service unblock": (
         Key("outcome", "unblocked|not_blocked", ""),
         Key("role", "text", ""),
-        Key("node", "text?", "where the work may have been"),
+        Key("node", "text?", "the node on which the service may still have been running"),
     ),
     "job add": (
         Key("outcome", "added|changed|unchanged|dry_run|no_systemd"),
         Key("role", "text"),
         Key("schedule", "text"),
         Key("time_zone", "text"),
-        Key("next", "[text]", "three times"),
+        Key("next", "[text]", "the next three run times"),
         Key("argv", "[text]", "the command as it is stored"),
-        Key("line", "text", "the whole `polity job add` line, for a shell"),
-        Key("change", "none|extra_run|skipped_run?", "what a new schedule causes"),
+        Key("line", "text", "the complete `polity job add` command, quoted for a shell"),
+        Key("change", "none|extra_run|skipped_run?", "the effect of a changed schedule"),
         Key("files", "[text]", "the files that change"),
-        Key("crontab", "text?", "the line for /etc/cron.d, without systemd"),
+        Key("crontab", "text?", "the entry for /etc/cron.d, on a machine without systemd"),
     ),
     "job list": (Key("jobs", "[listed job]"), Key("silent", "[text]", "nodes whose jobs are not known")),
-    "job logs": (Key("role", "text"), Key("attempts", "[job output]", "newest last")),
+    "job logs": (Key("role", "text"), Key("attempts", "[job output]", "the entries, newest last")),
     "job run": (
         Key("outcome", "ran|lost|not_started"),
         Key("role", "text"),
@@ -581,8 +632,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "found": (
         Key("outcome", "founded|already_founded"),
         Key("polity", "text"),
-        Key("epoch", "count", "the number of the electorate"),
-        Key("quorum", "count", "votes in a quorum"),
+        Key("epoch", "count", "the version of the voter list"),
+        Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
         Key("voters", "[enrolled]"),
@@ -609,12 +660,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "`planned`: without --yes; exit code 2",
         ),
         Key("node", "text"),
-        Key("polity", "text?", "the id of the polity that the node leaves"),
+        Key("polity", "text?", "the ID of the cluster that the node leaves"),
         Key("roles", "[given up]"),
         Key("ledger", "text?", "the copy of the ledger"),
         Key("list", "text?", "the file that lists the roles"),
-        _more("same", "[text]", "answering nodes of that polity"),
-        _more("others", "[text]", "answering nodes of another polity"),
+        _more("same", "[text]", "the reachable nodes of that cluster"),
+        _more("others", "[text]", "the reachable nodes of another cluster"),
         _HINT,
         _SECONDS,
     ),
@@ -655,15 +706,15 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key(
             "electorate",
             "electorate?",
-            "as of `voters`",
+            "the voter list, as `polity voters` reports it",
         ),
         _more("addresses", "texts by name", "the IP addresses of voters and holders"),
         Key("roles", "[held role]"),
-        _more("changes", "[change]", "newest first; none for slots"),
+        _more("changes", "[change]", "recent changes of holders, newest first, excluding scheduled runs"),
         _more(
             "slots",
             "[role's slot]",
-            "newest first; each is a *slot* with its `role`",
+            "recent scheduled runs, newest first",
         ),
     ),
 }
@@ -681,124 +732,115 @@ EXAMPLES = [
     for line in Path(__file__).with_name("json_examples.jsonl").read_text(encoding="utf-8").splitlines()
 ]
 
-# Their keys are those of a command or of another object.
-_DESCRIBED_ELSEWHERE = ("electorate", "role's slot")
+# Descriptions for keys that have none of their own.
+_USUAL_MEANINGS = {
+    "role": "the name of the role",
+    "node": "the name of the node",
+    "polity": "the cluster ID",
+    "voter": "the voter ID",
+    "population": "the number of voters",
+    "rule": "the quorum rule",
+    "hint": "what to do next",
+    "given_back": "whether the role was released",
+    "is_home": "whether the target is the preferred node",
+    "is_unfounded": "whether the cluster has yet to be bootstrapped",
+    "asked": "when the voters were asked",
+    "drained": "the drained nodes",
+    "moved": "the roles that the node released",
+    "candidate": "the node that ran the election",
+    "slot": "the time or ID of the scheduled run",
+    "next": "the next run time",
+    "last": "the latest run",
+    "promised": "the highest ballot that the voter has promised",
+}
+_TYPES = {"text": "string", "yes/no": "bool", "count": "int", "number": "float", "texts by name": "object"}
 
 _HEAD = """\
 # Exit codes and JSON
+
+This page describes the output that scripts can rely on. The [glossary](glossary.md) defines the terms.
 
 ## Exit codes
 
 {codes}
 
-- Retry after 5, assume nothing after 6, and raise an alarm for 7 and 8. After 1, run the command again with
-  `POLITY_DEBUG=1`, and report the bug.
-- [`polity run`](locks.md#exit-codes) and `polity guard` pass on the exit code of their command.
-  Each
-  command's `--help` lists its codes.
-- A command that has reached its outcome exits with that code, even after a signal or with a closed stdout.
-  A second signal stops it at once. If a full disk keeps it from writing the answer, the code is 1.
+In a script, it is safe to retry after 5. After 6, check the result before you act on it. Codes 7 and 8 need
+an administrator's attention. After 1, run the command again with `POLITY_DEBUG=1` and report the bug.
+
+[`polity run`](locks.md#exit-codes) and `polity guard` pass on the exit code of the command that they run.
+Each command's `--help` lists the codes that it uses.
+
+Once a command has a result, it exits with the matching code even if it receives a signal or stdout is closed.
+A second signal stops it immediately. If it cannot write its output, for example to a full disk, it exits with
+status 1.
 
 ## JSON
 
-With `--json` a command prints one line of ASCII with one object. Commands that watch print one for each
-change, and `polity run` writes its object to the file of `--report`.
+With `--json`, a command prints one JSON object on a single line of ASCII. Commands that watch for changes
+print one object per change. `polity run` writes its object to the file that you pass to `--report`.
 
-- `command` is the command's name, or null if none was given.
-- Unless the exit code is 0, there are also `error`, `hint` (what to do) and `exit_code`. A command that
-  failed before it had an outcome has only these, and the `outcome` `error`.
-- Values are strings unless a type is named; brackets mean a list. `polity` and `voter` are ids in hex, and
-  times are in UTC: `2026-01-31T12:00:00Z`. Explanations, such as `reason`, `error` and `hint`, may be empty.
-- No key is ever left out, but keys may be added. Those marked `*` may also change.
+- Every command's object has a `command` key with the name of the command, or null if none was given.
+- If the exit code is not 0, the object also has `error` (what happened), `hint` (what to do) and `exit_code`.
+  If the command failed before it had a result, the only other key is `outcome`, with the value `error`.
+- Cluster and voter IDs are hexadecimal. Times are in UTC, for example `2026-01-31T12:00:00Z`.
+- Explanations, such as `reason`, `error` and `hint`, may be empty.
+- Keys are never omitted, but later versions may add keys. Keys marked with `*` may also change.
 """
 
 _FOOT = "Generated by `python -m tests.docs.json_reference > docs/reference/json.md`."
 
 
 def document() -> str:
-    """All of docs/reference/json.md."""
-    codes = _table(["code", "meaning"], [[str(code), text] for code, text in EXIT_CODES.items()])
+    """Return the text of docs/reference/json.md."""
+    codes = table(("Code", "Meaning"), [(str(code), text) for code, text in EXIT_CODES.items()])
     commands = {
-        ", ".join(command for command in COMMANDS if COMMANDS[command] == keys): keys
+        ", ".join(f"polity {command}" for command in COMMANDS if COMMANDS[command] == keys): keys
         for keys in COMMANDS.values()
     }
-    objects = {name: keys for name, keys in PARTS.items() if name not in _DESCRIBED_ELSEWHERE}
-    tables = (*commands.values(), *HTTP.values(), *objects.values())
-    texts = [(key.name, _text(key)) for keys in tables for key in keys if not _is_plain(key)]
-    shared = [text for text in dict.fromkeys(texts) if texts.count(text) > 1]
     parts = [
         _HEAD.format(codes=codes).strip(),
-        "### Keys of several objects",
-        "\n".join(fill(f"- `{name}`{text}", "  ") for name, text in shared),
-        "### Keys of each command",
-        fill(
-            "Each entry first lists the keys that are explained above or need no explanation, and then its "
-            "own keys. A type in italics is an [object](#objects-in-these-values). *operation* is short for "
-            f"the keys {_names(OPERATION)}. `who` also has these keys, except with `--cached`."
-        ),
-        _groups(commands, shared),
-        "### Answers of `polity agent` by HTTP",
-        _groups(HTTP, shared),
-        "### Objects in these values",
-        _groups(objects, shared),
+        "## Output of each command",
+        *_sections(dict(sorted(commands.items()))),
+        "### Voting keys",
+        "Commands that change a role's holder include these keys. So does `polity who` without `--cached`.",
+        _key_table(OPERATION),
+        "## Answers of `polity agent` by HTTP",
+        *_sections(HTTP),
+        "## Nested objects",
+        *_sections({f"{name.capitalize()} object": PARTS[name] for name in sorted(PARTS)}),
         _FOOT,
     ]
     return "\n\n".join(parts) + "\n"
 
 
-def _groups(groups: dict[str, tuple[Key, ...]], shared: list[tuple[str, str]]) -> str:
-    """An item for each group: its shared and plain keys, and below them its other keys in full."""
-    lines = []
-    for name, keys in groups.items():
-        is_operation = keys[-len(OPERATION) :] == OPERATION
-        rest = keys[: -len(OPERATION)] if is_operation else keys
-        others = _names(key for key in rest if _is_plain(key) or (key.name, _text(key)) in shared)
-        others += ", *operation*" if is_operation else ""
-        lines.append(fill(f"- **{name}**{others and ': '}{others}", "  "))
-        own = [key for key in keys if not _is_plain(key) and (key.name, _text(key)) not in shared]
-        lines += [fill(f"    - {_name(key)}{_text(key)}", "      ") for key in own]
-    return "\n".join(lines)
+def _sections(groups: dict[str, tuple[Key, ...]]) -> Iterator[str]:
+    for title, keys in groups.items():
+        yield f"### {title}"
+        if keys[-len(OPERATION) :] == OPERATION:
+            yield _key_table(keys[: -len(OPERATION)])
+            yield "The object also has the [voting keys](#voting-keys)."
+        else:
+            yield _key_table(keys)
 
 
-def _names(keys: Iterable[Key]) -> str:
-    return ", ".join(_name(key) + (_text(key) if _is_plain(key) else "") for key in keys)
+def _key_table(keys: tuple[Key, ...]) -> str:
+    rows = []
+    for key in keys:
+        name = f"`{key.name}`" if key.fixed else f"`{key.name}`\\*"
+        rows.append((name, _type_of(key.kind), key.meaning or _USUAL_MEANINGS.get(key.name, "")))
+    return table(("Key", "Type or values", "Description"), rows)
 
 
-def _is_plain(key: Key) -> bool:
-    """Whether name and type say it all."""
-    return not (key.meaning or _is_choice(key))
-
-
-def _is_choice(key: Key) -> bool:
-    return "|" in key.kind or key.name == "outcome"
-
-
-def _name(key: Key) -> str:
-    return f"`{key.name}`{'' if key.fixed else '*'}"
-
-
-def _text(key: Key) -> str:
-    """What follows the key's name: its type and meaning."""
-    kind = key.kind.rstrip("?")
-    null = "nullable" if key.kind.endswith("?") and "null" not in key.meaning else ""
-    notes = ", ".join(filter(None, ["" if _is_choice(key) else _words(kind), null]))
-    meaning = key.meaning
-    if _is_choice(key):
-        meaning = ", ".join(f"`{word}`" for word in kind.split("|")) + (meaning and f" ({meaning})")
-    return f"{notes and f' ({notes})'}{meaning and f': {meaning}'}"
-
-
-def _table(head: list[str], rows: list[list[str]]) -> str:
-    return "\n".join(f"| {' | '.join(row)} |" for row in [head, ["---"] * len(head), *rows])
-
-
-def _words(kind: str) -> str:
-    """The type in words; nothing for a text."""
+def _type_of(kind: str) -> str:
+    """Describe a kind in Markdown, with a link if it is a nested object."""
+    if kind.endswith("?"):
+        return f"{_type_of(kind[:-1])} or null"
     if kind.startswith("["):
-        return f"[{_words(kind[1:-1]) or 'string'}]"
-    return {"text": "", "yes/no": "bool", "count": "int", "number": "float", "texts by name": "object"}.get(
-        kind, f"*{kind}*"
-    )
+        return f"list of {_type_of(kind[1:-1])}"
+    if kind in PARTS:
+        anchor = kind.replace("'", "").replace(" ", "-")
+        return f"[{kind}](#{anchor}-object)"
+    return _TYPES.get(kind) or ", ".join(f"`{value}`" for value in kind.split("|"))
 
 
 if __name__ == "__main__":
