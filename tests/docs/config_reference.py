@@ -65,7 +65,7 @@ TABLES = {
             ),
             "rpc_user": (
                 "The user that Serf runs as. polity checks this before it [sends the "
-                "token](../operations/security.md#who-gets-the-rpc-token)."
+                "token](../operations/security.md#protecting-the-rpc-token)."
             ),
             "state_dir": (
                 "The directory for the [ledger](../operations/nodes.md#ledgers), which stores this node's "
@@ -73,14 +73,14 @@ TABLES = {
                 "round trip for users who cannot write to the ledger."
             ),
             "namespace": (
-                "Selects one of [several polity clusters](../operations/install.md#several-polities) that "
+                "Selects one of [several polity clusters](cluster.md#namespaces) that "
                 "share a Serf cluster. Use up to 32 letters, digits and `-_.`, and the same value on every "
                 "node."
             ),
             "log_level": (
                 "The log level of `polity agent` and the service supervisors: `debug`, `info`, `warning` or "
                 "`error`. `debug` explains [each "
-                "decision](../operations/troubleshooting.md#why-did-polity-do-that)."
+                "decision](../operations/troubleshooting.md#debug-logging)."
             ),
             "watchdog_device": (
                 "The identity or path of the [watchdog device](storage.md#the-watchdog-device) for `--fence "
@@ -128,7 +128,7 @@ TABLES = {
                 "addresses."
             ),
             "hosts": (
-                "A list of [additional host names](../operations/http.md#who-can-reach-it) that may be used "
+                "A list of [additional host names](../operations/http.md#access-control) that may be used "
                 "to open the status page."
             ),
         },
@@ -175,16 +175,13 @@ TABLES = {
         },
     ),
     "voters": (
-        (
-            "Controls how [voters are added and removed "
-            "automatically](../operations/nodes.md#automatic-changes)."
-        ),
+        ("Controls how [voters are added and removed automatically](cluster.md#automatic-changes)."),
         ReconcileSettings._field_defaults,
         {
             "tend_every_s": (
                 "How often `polity agent` checks the voter list. 0 turns off all automatic changes, and "
                 "also the [attempts to reconnect to absent "
-                "voters](../operations/nodes.md#finding-each-other)."
+                "voters](cluster.md#reconnecting-after-an-outage)."
             ),
             "leave_grace_s": "The minimum time before a voter that has left Serf gracefully is removed.",
             "strike_failed_after_s": (
@@ -195,7 +192,7 @@ TABLES = {
     ),
     "direct": (
         (
-            "Configures the [direct connections](../operations/install.md#direct-connections) between "
+            "Configures the [direct connections](cluster.md#direct-connections) between "
             "`polity agent` on different nodes."
         ),
         {"enabled": DirectSettings().enabled, "listen": f":{DirectSettings().port}"},

@@ -173,7 +173,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "problem": (
         Key("level", "warning|error"),
-        Key("kind", "text", "see [status.md](../operations/status.md#problems)"),
+        Key("kind", "text", "see [the list of problems](status.md#problems)"),
         Key("role", "text?", "the affected role; null for a problem of the whole cluster"),
         _more("node", "text?", "the affected node, if the problem concerns a single node"),
         _more("text", "text"),
@@ -267,7 +267,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "role": (*_ROLE, _HOLDER_STATUS),
     "seat": (Key("seat", "count", "the seat's number, from 1"), *_ROLE[:3]),
-    "given up": _ROLE,
+    "abandoned role": _ROLE,
     "tenure": (
         Key("term", "count", _TERM),
         _HOLDER,
@@ -290,7 +290,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more(
             "idle",
             "lease_over|no_run?",
-            "why [nothing is running](../operations/status.md#problems) on the holder",
+            "why [nothing is running](status.md#problems) on the holder",
         ),
         _more("recall", "text?", "the command that frees the role if its holder is gone or idle"),
     ),
@@ -307,7 +307,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
     ),
-    "enrolled": (
+    "listed voter": (
         Key("node", "text"),
         Key("voter", "text"),
     ),
@@ -336,7 +336,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("may_fail", "count", "how many voters may fail while all others answer"),
         Key("answer", "count", "how many voters answered just now"),
     ),
-    "remembered": (
+    "stored role": (
         _ROLE_NAME,
         _HOLDER,
         Key("term", "count"),
@@ -563,8 +563,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("epoch", "count", "the version of the voter list"),
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
-        Key("voters", "[enrolled]"),
-        Key("roles", "[remembered]"),
+        Key("voters", "[listed voter]"),
+        Key("roles", "[stored role]"),
         Key("ledger", "text"),
         Key("old_polity", "text?", "the previous cluster ID; null with `--show`"),
         Key("kept", "text?", "the path of the saved ledger; null with `--show`"),
@@ -636,7 +636,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
-        Key("voters", "[enrolled]"),
+        Key("voters", "[listed voter]"),
         _more("rule", "text"),
         _HINT,
         _SECONDS,
@@ -661,7 +661,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         Key("node", "text"),
         Key("polity", "text?", "the ID of the cluster that the node leaves"),
-        Key("roles", "[given up]"),
+        Key("roles", "[abandoned role]"),
         Key("ledger", "text?", "the copy of the ledger"),
         Key("list", "text?", "the file that lists the roles"),
         _more("same", "[text]", "the reachable nodes of that cluster"),
