@@ -1,1 +1,1 @@
-"""The read-only HTTP interface of `polity agent`: checks for load balancers, a status page and metrics."""
+"""Serves the read-only HTTP interface of `polity agent`: load balancer checks, a status page and metrics."""

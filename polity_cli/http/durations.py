@@ -1,4 +1,4 @@
-"""The data of the histogram `polity_operation_duration_seconds`."""
+"""Collects the data for the histogram `polity_operation_duration_seconds`."""
 
 import threading
 from bisect import bisect_left

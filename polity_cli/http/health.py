@@ -1,4 +1,4 @@
-"""`GET /health`: 200 if this node's voter can answer. `GET /ready`: 200 if a quorum of voters answers."""
+"""Serves `GET /health` (200 if this node can vote) and `GET /ready` (200 if it can reach a quorum)."""
 
 import asyncio
 import json

@@ -1,7 +1,7 @@
-"""Saves which roles this node holds, and when its wait as a new holder started, across restarts of the agent.
+"""Saves the roles that this node holds, and when it began to wait as their new holder, across restarts.
 
-Without the file a holder would wait again after each restart (see `holding.py`), and load balancers would
-mark it down meanwhile. The file is valid only until the next reboot, which resets `boottime_s`.
+Without this file, a holder would wait again after every restart of `polity agent` (see `holding.py`), and
+load balancers would mark it as down in the meantime. A reboot resets `boottime_s` and invalidates the file.
 """
 
 import json

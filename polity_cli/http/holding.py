@@ -1,13 +1,13 @@
-"""When a node may answer a load balancer with 200 for a role, so that two nodes never do at the same time.
+"""Decides when a node may return 200 for a role, so that two nodes never do so at the same time.
 
-A node reads the role's tenure from a quorum, and answers 200 only until VALID_S after that read *started*. No
+A node reads the role's tenure from a quorum, and returns 200 only until VALID_S after that read *started*. No
 later tenure had been decided when the read started, so a holder's last 200 comes at most VALID_S after the
 next tenure was decided. The next holder can see its own tenure, or the vacancy before it, only after that
-decision, and waits for WAIT_S from the *end* of the first read that showed either.
+decision. It waits for WAIT_S from the *end* of the first read that showed either.
 
-The rule depends on no message arriving: a node that is cut off or hangs stops answering 200 by itself. But
-no node's clock may run more than 10 % fast or slow, which is also the largest correction that Linux allows
-(adjtimex(2)).
+The rule does not depend on any message arriving: a node that is partitioned or hung stops returning 200 on
+its own. It does require that no clock runs more than 10% fast or slow, which is also the largest correction
+that Linux allows (adjtimex(2)).
 """
 
 from typing import NamedTuple

@@ -1,8 +1,8 @@
-"""Refuses requests for foreign host names, as a defence against DNS rebinding.
+"""Rejects requests for unknown host names, as a defence against DNS rebinding.
 
-A web site can point its own name at the agent's address, and then read the answers through a visitor's
-browser. Such a request has the site's name in its Host header. So the agent answers only for addresses, for
-names that the public DNS cannot have, for its own names, and for `hosts` of the table [http].
+A web site can point its own name at this node's address, and then read the responses through a visitor's
+browser. Such a request has the site's name in its Host header. The server therefore accepts only IP
+addresses, names that cannot exist in the public DNS, the node's own names, and `hosts` in the [http] section.
 """
 
 import re

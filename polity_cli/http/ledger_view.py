@@ -1,6 +1,6 @@
-"""What the reads for HTTP clients need from this node's disk, kept in memory.
+"""Caches in memory the parts of the local ledger that HTTP role checks need.
 
-A check must not wait for the disk: a quorum of other voters can confirm the holder while its disk is slow.
+A check must not wait for the disk, because the other voters can still confirm a holder whose disk is slow.
 """
 
 import asyncio

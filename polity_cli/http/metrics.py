@@ -1,4 +1,4 @@
-"""The state of the cluster in Prometheus' format, for `GET /metrics` and `polity metrics`.
+"""Formats the state of the cluster as Prometheus metrics, for `GET /metrics` and `polity metrics`.
 
 Roles and slots have samples only if a quorum has just confirmed them.
 """

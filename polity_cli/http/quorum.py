@@ -1,4 +1,4 @@
-"""The queries by which an agent asks a quorum about roles for HTTP clients. None of them touches the disk."""
+"""Queries a quorum about roles on behalf of HTTP clients, without accessing the local disk."""
 
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import wait

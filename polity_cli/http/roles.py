@@ -1,4 +1,4 @@
-"""`GET /role/NAME`: 200 on the node that holds the role, 503 on every other node."""
+"""Serves `GET /role/NAME`, which returns 200 on the node that holds the role and 503 on all others."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The HTTP service of `polity agent`, configured by the table [http]: the routes and their tasks."""
+"""Sets up the HTTP routes of `polity agent` and their background tasks, as configured in [http]."""
 
 import asyncio
 import socket

@@ -1,7 +1,7 @@
-"""Finds out whether a role exists that a client asks for, and that this node has never heard of.
+"""Checks whether a role exists when a client asks for a name that this node does not know.
 
-Any client can invent names. So they have a thread of their own and never delay a real role, they cause a few
-queries a second at most, and only the latest answers are cached.
+Any client can make up names. These lookups therefore run in their own thread, where they cannot delay a real
+role. They are limited to a few queries per second, and only the latest results are cached.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The routes of the status page and its data: the files in `page/`, `/status` and `/metrics`."""
+"""Serves the status page (the files in `page/`), `/status` and `/metrics`."""
 
 from pathlib import Path
 

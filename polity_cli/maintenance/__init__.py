@@ -1,1 +1,1 @@
-"""Planned work on a cluster: draining a node, and pausing a role."""
+"""Implements planned maintenance: drains, transfers, rebalancing, pauses and pins."""

@@ -1,7 +1,7 @@
-"""The first job of a drain: it marks the node as drained, unless there is an objection (`node_checks.py`).
+"""Marks a node as drained, unless `node_checks.py` objects. This is the first phase of a drain.
 
-Two drains may each find no objection, and then both take their marks. So a drain looks for objections again
-once it has its mark, and *steps back* if it finds one: it removes the mark, and tries again later.
+Two concurrent drains may both pass the checks and both write their marks. A drain therefore repeats the
+checks after writing its mark. If they now fail, it *steps back*: it removes the mark and tries again later.
 """
 
 from collections.abc import Mapping

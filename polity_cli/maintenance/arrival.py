@@ -1,7 +1,7 @@
-"""Watches a service that a drain or a transfer has moved, until it is up and has stayed up for a moment.
+"""Waits until a service that a drain or transfer has moved is up and stable on its new node.
 
-The new holder's report says whether the service is up. On a node that has never reported the service, as one
-with a hook, a lease that lasts for that moment must do.
+The new holder's status report shows whether the service is up. If a node has never reported the service, for
+example because it votes through a hook, keeping its lease for the same period is accepted instead.
 """
 
 from collections.abc import Collection

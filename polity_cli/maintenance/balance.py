@@ -1,10 +1,12 @@
-"""Plans the moves of `polity rebalance`, without input or output.
+"""Plans the moves of `polity rebalance`. The functions are pure.
 
-Of all placements that have each service at its home, the plan reaches the most even one: the squares of the
-nodes' numbers of services have the least sum. Of those placements it takes one that needs the fewest moves.
+Among the placements that put each service on its preferred node (its `home`), the plan picks the most even
+one, which minimises the sum of the squared numbers of services per node. Ties go to the placement that needs
+the fewest moves.
 
-This is a flow of least cost, found by successive shortest paths. The seats are placed one after the other.
-Each goes to the lightest node that it can reach, if need be by pushing placed seats on to other nodes.
+This is a minimum-cost flow problem, solved by successive shortest paths. Seats are placed one at a time. Each
+goes to the least loaded node that it can reach, if necessary by pushing seats that are already placed to
+other nodes.
 """
 
 from collections import Counter

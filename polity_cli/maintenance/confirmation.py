@@ -1,8 +1,9 @@
-"""Asks the standbys to confirm that they can take over, before a drain or a rebalance stops a service.
+"""Asks the standbys to confirm that they can take over, before a drain or rebalance stops a service.
 
-A place in the queue proves little: its run may have died, or become unfit, a minute ago. But a run passes
-`only_if` just before it renews its place. So the drain asks the first waiters to renew now (`places.ASKER`),
-and watches their places. Waiters of earlier versions do not hear that, and renew within a minute.
+A place in the queue proves little, because its process may have died or become ineligible up to a minute ago.
+However, a standby runs its `only_if` check just before it renews its place. This module therefore asks the
+first standbys to renew now (`places.ASKER`), and waits for a renewal. Older versions ignore the request, but
+renew within a minute anyway.
 """
 
 from math import inf
@@ -22,7 +23,7 @@ _QUESTION_S = 15
 _AGENTS_ASK_AGAIN_S = 2.5
 """Voters show whole seconds, so a renewal shows only if the one before is two seconds old."""
 _HOOKS_ASK_AGAIN_S = 10.0
-"""Hooks bear fewer queries."""
+"""Longer, because hook voters can handle fewer queries."""
 
 
 class _PlaceReading(NamedTuple):

@@ -1,4 +1,4 @@
-"""Waits until the commands of a drained node have ended. A command outlasts the term of its role."""
+"""Waits until the commands on a drained node have exited, which happens some time after their roles move."""
 
 from collections.abc import Mapping
 from contextlib import suppress

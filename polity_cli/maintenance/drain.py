@@ -1,11 +1,13 @@
-"""Drains a node, and returns when the node may be switched off. A drain has three jobs:
+"""Drains a node, and returns when it is safe to switch the node off.
 
-1. *Admit*: mark the node as drained, if the cluster can spare it (`admission.py`).
-2. *Move* its work away, until each service has stayed up elsewhere (`evacuation.py`).
-3. *Roll back* if no standby brings a service up, so that the service returns (`rollback.py`).
+A drain has three phases:
 
-A drain writes its mark and then reads the roles; a run wins its role and then reads the mark. So one of them
-sees the other. In the same way, the later of two drains sees the earlier.
+1. Mark the node as drained, if the cluster can do without it (`admission.py`).
+2. Move its roles away, and wait until each service is stable elsewhere (`evacuation.py`).
+3. If no standby can start a service, undo the drain so that the service can return (`rollback.py`).
+
+A drain writes its mark and then reads the roles, whereas a process acquires its role and then reads the mark.
+At least one of them therefore sees the other. In the same way, the later of two drains sees the earlier one.
 """
 
 from collections.abc import Collection

@@ -1,8 +1,8 @@
-"""The second job of a drain: it takes the roles from the marked node, one at a time.
+"""Moves the roles off a node that is marked as drained. This is the second phase of a drain.
 
-The next role moves when the last one's command has ended (`departures.py`), and its service is up elsewhere
-(`moved_services.py`). A move is a recall and no transfer, so that the queue passes over a standby that has
-just failed.
+Roles move one at a time. The next one moves when the previous command has exited (`departures.py`) and its
+service is up elsewhere (`moved_services.py`). Each move is a recall rather than a transfer, so that the queue
+can skip a standby that has just failed.
 """
 
 from collections.abc import Mapping

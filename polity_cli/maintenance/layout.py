@@ -1,4 +1,4 @@
-"""Finds out for `polity rebalance` where the services run, which of them may move, and where to."""
+"""Determines where services are running, which may move, and to which nodes, for `polity rebalance`."""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection

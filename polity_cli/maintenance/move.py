@@ -1,8 +1,8 @@
-"""The one operation that moves a service to a chosen node.
+"""Moves a service to a chosen node. Every command that does so uses this operation.
 
-It is a transfer whose tenure needs a lease, like that of a run. The standby on the target starts its own term
-and takes a lease. If it does not, for example because the node has died, the move expires and another standby
-takes over (`run/takeover.py`). That does not depend on the command that made the move, which may be gone.
+The move is a transfer whose tenure requires a lease. The standby on the target starts its own term and takes
+that lease. If it does not, for example because the node has died, the move expires and another standby takes
+over (`run/takeover.py`). This works even if the command that requested the move has exited.
 """
 
 from polity_cli.client.session import Session

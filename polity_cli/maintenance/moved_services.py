@@ -1,7 +1,7 @@
-"""Follows the services that have left a drained node, until each has stayed up elsewhere (`arrival.py`).
+"""Tracks the services that have left a drained node until each is stable elsewhere (`arrival.py`).
 
-A drain answers for the services that it has moved, for those of an earlier drain that it repeats, and for
-those that leave the node in another way meanwhile.
+A drain is responsible for the services that it moved, for those moved by an earlier attempt at the same
+drain, and for those that leave the node for any other reason in the meantime.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,6 +1,6 @@
-"""The reasons why the cluster cannot spare a node just now: the quorum needs it, or a service does.
+"""Checks whether the quorum or a service still needs a node that is being drained.
 
-A drained voter counts as gone even while it answers, because it may be about to reboot.
+A drained voter counts as unavailable even while it responds, because it may be about to reboot.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,4 +1,4 @@
-"""Repeats the steps of a drain, a pause or the like until they succeed, or their time is over."""
+"""Retries the steps of a maintenance operation until they succeed or time out."""
 
 import random
 from collections.abc import Callable, Iterable

@@ -1,8 +1,8 @@
-"""The steps of `polity pause` and `polity resume`.
+"""Implements `polity pause` and `polity resume`.
 
-A role is paused while PAUSED, which is no node, holds it. That tenure is no run's and uses no slot, so runs
-of all versions leave it alone. A pause takes seat 1 first, and a run that wins another seat reads seat 1
-afterwards. That covers the seats that were never used.
+A role is paused while the pseudo-node PAUSED holds it. That tenure has no lease and uses no slot, so no
+version of polity takes it over. A pause takes seat 1 first, and a process that acquires any other seat checks
+seat 1 afterwards. The pause therefore also covers seats that have never been used.
 """
 
 from polity_cli.client import uses

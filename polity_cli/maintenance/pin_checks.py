@@ -1,4 +1,7 @@
-"""Refuses to move or stop a pinned role. This only explains: the work lock keeps the work in place."""
+"""Refuses attempts to move or stop a pinned role.
+
+These checks exist to give the user a clear error. It is the work lock that keeps the service in place.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,7 @@
-"""The steps of `polity rebalance`: look (`layout.py`), plan (`balance.py`), and move one service at a time.
+"""Implements `polity rebalance`: read the layout, plan the moves, and move one service at a time.
 
-Nothing is stored, so a command that was interrupted is simply given again. If the target of a move dies,
-another standby takes over without this command (`move.py`).
+`layout.py` and `balance.py` do the first two steps. No state is stored, so an interrupted rebalance can
+simply be run again. If the target of a move dies, another standby takes over automatically (`move.py`).
 """
 
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The third job of a drain: if no standby brings a service up, it undrains the node for that service."""
+"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain."""
 
 from contextlib import suppress
 from functools import partial

@@ -1,4 +1,4 @@
-"""The steps of `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service."""
+"""Implements `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service."""
 
 from functools import partial
 from typing import NamedTuple

@@ -1,7 +1,7 @@
 """Reads what a transfer needs to know about its target.
 
-Runs of earlier versions stand by without a place in the queue. So a missing place proves nothing unless the
-node's voter and the role's latest runs are of this version.
+Standbys of older versions do not join the queue. A node's absence from the queue therefore proves nothing,
+unless both its voter and the role's recent holders run a current version.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
-"""Notifications: one message when a problem of `status/` begins or ends, and one after a take-over.
+"""Sends one notification when a problem begins, one when it ends, and one after a failover.
 
-`service.py` is the agent's thread. It gets a snapshot from `status_reader.py`, and has `notifier.py` decide
-whether this voter sends. `tracker.py` turns snapshots into the incidents of `journal.py`, `message.py` words
-them, and `channel.py` delivers the message.
+`service.py` is a thread in `polity agent`. It gets status snapshots from `status_reader.py`, and
+`notifier.py` decides whether this voter is the sender. `tracker.py` turns the snapshots into incidents
+(`journal.py`), `message.py` formats them, and `channel.py` delivers the message.
 """

@@ -1,4 +1,4 @@
-"""Decides whether a problem that the status no longer shows is really over, and says how it has ended."""
+"""Decides whether a problem that has disappeared from the status is really resolved, and describes how."""
 
 from collections.abc import Collection, Mapping
 

@@ -1,7 +1,8 @@
-"""Delivers a message to the URL or the command of [notify], and calls the heartbeat's URL.
+"""Delivers messages to the URL or command in the [notify] section, and calls the heartbeat URL.
 
-The reason of a failure goes into logs and into the node's report, so it has no part of a URL, and no text
-from the receiver, which may repeat the URL. `urllib` is enough here, and Debian's package lacks `requests`.
+Delivery errors appear in logs and in the node's status report. URLs often contain secrets, so an error never
+includes part of the URL or of the response, which might repeat it. This module uses `urllib`, which is
+sufficient, because the Debian package is installed without `requests`.
 """
 
 import json

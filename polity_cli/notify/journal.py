@@ -1,7 +1,7 @@
-"""The incidents of a cluster, and how much of each the receiver has been told.
+"""Records the cluster's incidents, and which notifications have been delivered for each.
 
-Every voter keeps a copy. An incident only moves forward (it ends, and it is told), so copies can be merged in
-any order, without a quorum. A copy that is out of date causes a duplicate at worst.
+Every voter keeps a copy. An incident's state only advances (from open to ended, and from unsent to sent), so
+copies can be merged in any order and without a quorum. At worst, a stale copy causes a duplicate message.
 """
 
 import hashlib

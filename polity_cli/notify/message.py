@@ -1,4 +1,8 @@
-"""The text of a message. Users choose names and reasons, so no such text can start a line or a mention."""
+"""Formats incidents as the text of a notification.
+
+Names and reasons come from users, so they are escaped: they can neither start a new line nor mention anyone
+in a chat.
+"""
 
 import re
 from collections import Counter

@@ -1,12 +1,13 @@
-"""One voter's part in the notifications: whether it reads the status, and whether it sends. It has no clock.
+"""Decides whether this voter reads the status and sends the notifications. The caller supplies the time.
 
-In each round a voter asks other voters for their `PeerState` and their journal. No quorum is needed, so each
-side of a partition has a leader, and a lost quorum can be reported.
+In each round, a voter asks other voters for their `PeerState` and their journal. This needs no quorum, so
+each side of a partition has a leader, and the loss of the quorum can itself be reported.
 
-- One voter leads: it reads the status, keeps the journal, and sends. The others ask only the leader.
-- If the leader is silent, or cannot read the status, the first of the others by name leads from then on.
-- If the leader cannot deliver, the others try too. A voter first shows in its state that it sends, and then
-  asks all others. So of two voters that reach each other, at least one sees the other, and steps back.
+- One voter is the leader: it reads the status, maintains the journal and sends. The others poll only the
+  leader.
+- If the leader stops responding or cannot read the status, the first of the others by name replaces it.
+- If the leader cannot deliver a message, the others try too. A voter first publishes that it is sending, and
+  then polls all others. If two connected voters try at once, at least one sees the other and backs off.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,8 +1,9 @@
-"""Finds out that the whole cluster was down, which no voter can see while it lasts. It has no clock.
+"""Detects after the fact that the whole cluster was down. The caller supplies the time.
 
-A voter is *fresh* from its boot until it has met a voter that is not fresh. It then puts a *mark* for this
-boot into the journal, so a restart of its agent does not make it fresh again. In a rolling reboot each voter
-meets the others at once. If most voters are fresh together, all of them were down.
+A voter is *fresh* from the time it boots until it meets a voter that is not fresh. It then records a *mark*
+for this boot in the journal, so that restarting `polity agent` does not make it fresh again. In a rolling
+reboot, each voter meets the others immediately. If a majority of the voters are fresh at the same time, all
+of them were down.
 """
 
 from collections.abc import Collection

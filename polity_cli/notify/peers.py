@@ -1,4 +1,4 @@
-"""The question by which voters read each other's state and journal. A question changes nothing."""
+"""Implements the read-only request with which voters fetch each other's notification state and journal."""
 
 from collections.abc import Collection
 

@@ -1,7 +1,8 @@
-"""The agent's thread for the table [notify], which drives a `Notifier`.
+"""Runs the notification thread of `polity agent`, which drives a `Notifier`.
 
-The status, the receiver, the heartbeat and the journal's file each get a thread of their own, because each
-may hang. If this thread hangs or dies nevertheless, the node answers no other voter, and one of them leads.
+Reading the status, delivering a message, calling the heartbeat URL and saving the journal can all hang, so
+each has its own thread. If the main notification thread hangs or dies anyway, the node stops responding to
+the other voters' polls, and one of them becomes the leader.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""What one read of the status has shown, and when."""
+"""Defines the result of one status read, as the notification rules see it."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""Reads the status for the notifications, in a thread, because a read may hang with the disk."""
+"""Reads the status for notifications. This uses a separate thread, because a hung disk can block a read."""
 
 from concurrent.futures import Future
 from math import inf

@@ -1,4 +1,4 @@
-"""Says which problems are the same problem. Voters of all versions must agree on that."""
+"""Computes the key by which problems are deduplicated. Voters of all versions must compute the same key."""
 
 import hashlib
 

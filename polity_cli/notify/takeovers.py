@@ -1,4 +1,4 @@
-"""Tells take-overs from planned moves, by the reasons in the logs of the roles, whose texts never change."""
+"""Distinguishes failovers from planned moves, using the fixed reason texts in the roles' logs."""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

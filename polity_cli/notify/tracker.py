@@ -1,8 +1,9 @@
-"""Decides when an incident begins and ends, from one snapshot of the status after another. It has no clock.
+"""Turns a series of status snapshots into incidents. The caller supplies the time.
 
 - A problem becomes an incident once it has lasted long enough (`_delay_s`).
-- An incident ends once its problem has been gone long enough, and cannot be hidden (`all_clear.py`).
-- A take-over is an incident that has ended when it begins.
+- An incident ends once its problem has been absent long enough, unless missing information could be hiding it
+  (`all_clear.py`).
+- A failover is an incident that ends as soon as it begins.
 """
 
 from collections import Counter

@@ -1,1 +1,4 @@
-"""The agent's side of a node's report (`wire/report.py`): what its runs tell, and what it inspects."""
+"""Builds a node's status report (`wire/report.py`) inside `polity agent`.
+
+The report combines what local services and jobs send with the agent's own disk and configuration checks.
+"""

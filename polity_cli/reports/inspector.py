@@ -1,7 +1,7 @@
-"""The one thread that touches the disk for a node's report, and so may hang.
+"""Runs the disk and configuration checks for the node's status report, in a thread that is allowed to hang.
 
-Only a write proves that a voter can write. The inspector makes one when somebody asks for a fresh report, so
-a cluster that nobody watches writes nothing for its reports.
+Only an actual write proves that a voter can write. The inspector writes only when someone requests a fresh
+report, so reports cause no writes in a cluster that nobody monitors.
 """
 
 import os

@@ -1,5 +1,6 @@
-"""What runs where, and whether that is right: for `polity status`, the page, the metrics and notifications.
+"""Works out what is running where, and what is wrong.
 
-`status.py` asks the voters, `survey.py` gathers the facts about each role, and `judge.py` turns them into the
-verdict of `work.py`. `kinds.py` says how to add a kind of problem.
+`polity status`, the status page, the metrics and the notifications all use this package. `status.py` queries
+the voters, `survey.py` collects the facts about each role, and `judge.py` evaluates them into the result
+types of `work.py`. `kinds.py` explains how to add a kind of problem.
 """

@@ -1,6 +1,7 @@
-"""Finds the blocks of a service in two logs: the role had left a node, and the work lock stayed there.
+"""Finds the periods in which a service was blocked, by comparing the logs of its role and its work lock.
 
-Nothing records a block, because its node may be dead. So a very slow stop looks the same.
+A service is blocked when its role has left a node that still holds the work lock. Nothing records this
+directly, because that node may be down. A very slow stop therefore looks the same as a block.
 """
 
 from collections.abc import Iterator, Sequence

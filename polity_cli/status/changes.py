@@ -1,10 +1,10 @@
-"""Finds out from the logs of the roles since when each node holds its roles, and why.
+"""Reads the roles' logs to find out when and why each role last changed its holder.
 
-This node's ledger has every tenure that its voter accepted, and reading the ledger costs the other voters
-nothing. They are asked only if this voter has missed a role's latest tenure, or lacks that tenure's reason:
-a voter that catches up after a boot or a join logs the tenure without a reason, and with the time of that
-moment. For a job they are also asked if this voter has missed anything since the last success. Each update
-asks about a few roles, and leaves the rest to later updates.
+The local ledger has every tenure that this node's voter accepted, and reading it puts no load on the other
+voters. They are queried only if the local voter missed a role's latest tenure or its reason: a voter that
+catches up after booting or joining logs the tenure without a reason, and with the time of the catch-up. For a
+job, they are also queried if the local voter missed anything since the last success. Each update queries a
+few roles and leaves the rest to later updates.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Finds out from the log of a service whether it fails again and again."""
+"""Detects a crash loop from the log of a service's role."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

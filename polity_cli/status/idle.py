@@ -1,7 +1,7 @@
-"""Finds idle roles: a node holds the role of `polity run`, but no run works there.
+"""Finds idle roles, which have a holder but no `polity run` process running on it.
 
-A role that `polity elect` or `--keep` has filled needs no run, so it is idle only if it is a service. Nor is
-a role idle whose new holder still waits for the earlier command.
+A role from `polity elect` or `--keep` needs no process, so it counts as idle only if it is a service. A role
+is not idle while its new holder is waiting for the previous holder's command to stop.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Finds in the log of a service when its work has stopped although nobody had asked for that."""
+"""Finds the unplanned stops of a service in the log of its role."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""The part of `judge_jobs.py` for jobs of `--with`, which run only where their service is up."""
+"""Checks the jobs that were added with `--with`, which run only on the node where their service is up."""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

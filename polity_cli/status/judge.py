@@ -1,9 +1,11 @@
-"""Judges whether the work of the roles is being done: for `polity status`, the page, metrics and `doctor`.
+"""Evaluates the collected facts into the state and the problems of every service and job.
 
-The rules are in the files `judge_*.py`, by subject. `kinds.py` says how to add a kind of problem.
+`polity status`, the status page, the metrics and `polity doctor` all show this result. The rules are grouped
+by subject in the `judge_*.py` modules, and `kinds.py` explains how to add one. They make no queries, and the
+caller supplies the time.
 
-An error needs proof. What a role without a record is for cannot be known, so such a role causes an error only
-by a command that has failed or died in its slot. The judge asks nobody, and gets the time from its caller.
+An error requires positive evidence. If a role is not recorded as a service or a job, its purpose is unknown,
+so it causes an error only when a command failed or was interrupted in its slot.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,7 @@
-"""The part of `judge.py` that compares what the nodes were given for one role.
+"""Warns when a service or job is configured differently on different nodes.
 
-A node is compared only in what it reports, so an earlier version causes no warning. The commands of
-`polity run` are not compared: they may differ on purpose, as by a host's name.
+Only the settings that a node reports are compared, so an older version causes no false warning. The commands
+of `polity run` are not compared, because they may differ on purpose, for example in a host name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -79,7 +79,7 @@ def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
 
 
 def _in_words(values: Mapping[str, OptionValue | None]) -> dict[str, str]:
-    """Give each hash its own words. The hash itself is not shown, because messages leave the cluster."""
+    """Return a label for each node's value. Hashes stay hidden, because notifications leave the cluster."""
     words: dict[str, str] = {}
     for value in values.values():
         if value is not None and value.digest not in words:

@@ -1,4 +1,4 @@
-"""The part of `judge.py` for the holders of any role: who they are, and whether they do the work."""
+"""Lists the holders of a role, and reports those that are down or are not running anything."""
 
 from collections.abc import Iterator, Sequence
 

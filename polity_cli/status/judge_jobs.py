@@ -1,4 +1,7 @@
-"""The part of `judge.py` for roles with slots. A job is well when it has succeeded, not when it runs."""
+"""Determines the state and the problems of scheduled jobs, which are the roles that use slots.
+
+A failed job counts as healthy again only when a run succeeds, not when the next run starts.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile

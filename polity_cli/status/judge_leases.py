@@ -1,4 +1,4 @@
-"""The part of `judge.py` for services that keep losing their leases."""
+"""Warns about services that repeatedly lose their lease."""
 
 from collections.abc import Iterator, Sequence
 

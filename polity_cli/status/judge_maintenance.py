@@ -1,4 +1,7 @@
-"""The part of `judge.py` for drained nodes and paused roles. Each is a seat, by its name."""
+"""Lists drained nodes and paused roles, and warns about those that seem to have been forgotten.
+
+A drain is stored as a reserved role, so both are passed as `SeatFacts`, keyed by node or role name.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,4 +1,7 @@
-"""The part of `judge.py` for services on a mirrored disk."""
+"""Reports the state and the problems of the DRBD mirror under a service.
+
+In this module a `half` is the report from one of the two DRBD nodes.
+"""
 
 from collections.abc import Sequence
 

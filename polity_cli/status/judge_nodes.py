@@ -1,4 +1,4 @@
-"""The part of `judge.py` for the nodes themselves."""
+"""Finds problems with the nodes themselves: quorum, disks, configuration, notifications and clocks."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,4 +1,4 @@
-"""The part of `judge.py` for services. Each of `_RULES` yields the problems of one kind, or of two."""
+"""Finds the problems of a service. Each function in `_RULES` yields one or two kinds of problem."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""The part of `judge.py` for what the inspections of ties have found, and for roles that collide."""
+"""Reports setup problems that supervisors have found in managed services, and conflicts between roles."""
 
 from collections.abc import Iterator, Mapping
 from itertools import combinations

@@ -1,17 +1,17 @@
-"""The kinds of problem that `polity status` can show. Programs match these values, so none may change.
+"""Defines the kinds of problem that `polity status` can show.
 
-To add a kind:
+Programs match these values, so they must not change. To add a kind:
 
-1. Name it here.
-2. Write a rule that yields it, in the `judge_*.py` for its subject. Add the rule to that file's `_RULES`,
-   or call it from that file's `judge_*` function. Kind, role and node identify a problem, so yield each
-   combination once.
-3. If it is only another phase of an outage that has a kind already, add it to `notify/subjects.py`.
-   If it is an error of a role that only one node's report shows, add it to `_ERRORS_OF_ONE_NODE` in
-   `notify/tracker.py`. Otherwise that node's silence causes an all-clear.
+1. Add its name here.
+2. Write a rule that yields it in the `judge_*.py` module for its subject. Add the rule to that module's
+   `_RULES`, or call it from its `judge_*` function. Kind, role and node identify a problem, so yield each
+   combination only once.
+3. If it is just another phase of an outage that already has a kind, add it to `notify/subjects.py`. If it is
+   an error of a role that appears in only one node's report, add it to `_ERRORS_OF_ONE_NODE` in
+   `notify/tracker.py`. Otherwise it would be announced as resolved when that node stops reporting.
 4. List it in docs/reference/status.md, and give it a section in docs/operations/troubleshooting.md.
 
-The page, the metrics, `polity doctor` and the notifications then show it too.
+The status page, the metrics, `polity doctor` and the notifications then show it automatically.
 """
 
 from enum import StrEnum

@@ -1,4 +1,4 @@
-"""Reads the log of a role for `polity log`, and says how each holder got the role."""
+"""Reads the log of a role for `polity log`, and distinguishes failovers from transfers."""
 
 from enum import Enum
 from typing import NamedTuple

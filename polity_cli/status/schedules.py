@@ -1,4 +1,4 @@
-"""Finds out by which cron lines a job is due: those that nodes have now, or else that of its last run."""
+"""Determines when a job is due, from the cron schedules that the nodes report or else from its last run."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

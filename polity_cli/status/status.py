@@ -1,7 +1,7 @@
-"""The state of the cluster as this node sees it: for `polity status`, the page and the metrics.
+"""Reads the state of the cluster from this node, for `polity status`, the status page and the metrics.
 
-The voters are asked only on demand. The result is cached for some seconds, so the load on the voters does not
-depend on the number of browsers that show the page.
+The voters are queried only on demand. The result is cached for a few seconds, so their load does not depend
+on how many browsers have the page open.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""What is known about the work of the roles, and what `judge.py` makes of it. json.md has the keys."""
+"""Defines the input of `judge.py` (`RoleFacts`) and its result (`Work`).
+
+The result types are part of the public API. docs/reference/json.md describes their JSON form.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
@@ -116,10 +119,12 @@ class RoleFacts(NamedTuple):
 
 
 class Level(StrEnum):
+    """The severity of a `Problem`."""
+
     ERROR = "error"
-    """Work is not being done."""
+    """A service or job is not running as it should, or its data is in danger."""
     WARNING = "warning"
-    """Work is at risk."""
+    """Something needs attention, for example a service that has no standby."""
 
 
 class ServiceState(StrEnum):
@@ -173,13 +178,20 @@ class _ProblemFields(NamedTuple):
 
 
 class Problem(_ProblemFields):
-    """An error or a warning. `kind` is a value of `ProblemKind`, which says how to add one.
+    """An error or a warning, as `polity status` shows it.
 
-    `role` is None for a problem of the cluster. `hint` does no harm if it is typed as it stands.
+    Together, `kind`, `role` and `node` identify a problem.
+
+    Attributes:
+        level (Level): Whether this is an error or a warning.
+        kind (str): A stable identifier, such as "down" or "no_standby". Match this rather than `text`.
+        role (str | None): The affected role, or None for a problem with a node or the whole cluster.
+        text (str): A description for people. Its wording may change between versions.
+        hint (str): What to do next. Commands in it are safe to run as written.
     """
 
     node: str | None = None
-    """The node that has the problem. Kind, role and node tell one problem from another."""
+    """The affected node, if the problem is specific to one."""
 
     def __new__(
         cls, level: Level, kind: str, role: str | None, text: str, hint: str, node: str | None = None
@@ -189,6 +201,7 @@ class Problem(_ProblemFields):
         return problem
 
     def data(self) -> dict[str, object]:
+        """Return a dictionary in the format of `polity status --json`."""
         return self._asdict() | {"level": str(self.level), "kind": str(self.kind), "node": self.node}
 
 
@@ -204,10 +217,26 @@ class _ServiceFields(NamedTuple):
 
 
 class Service(_ServiceFields):
-    """The row of a service, or of another role that a node holds. `state` is a value of `ServiceState`."""
+    """The state of a service, or of another role that a node holds.
+
+    Attributes:
+        role (str): The name of the role.
+        state (str): "running", "starting", "stopped", "finished", "paused", "down", "idle" or "crashing".
+            A role that is not a service is "held" or "idle".
+        holders (Sequence[str]): The nodes that hold the role.
+        seats (int): How many holders the role can have at once.
+        since (str | None): When the holders last changed, in ISO 8601 format (UTC), if known.
+        standbys (Sequence[str] | None): The nodes that are waiting to take over, or None if unknown.
+        unfit (Mapping[str, str]): The nodes that are not eligible to take over, each with the reason.
+        drained_standbys (Sequence[str]): The nodes that would be standbys if they were not drained.
+        members (Sequence[str]): The virtual IPs and systemd units of a managed service.
+        restarts (int): How often polity restarted a crashed unit in the last ten minutes.
+        pin (Maintenance | None): The service's pin, if it is pinned.
+        mirror (Mirror | None): The state of its DRBD mirror, if it has one.
+    """
 
     is_up: bool | None = None
-    """Whether a holder has seen the service up. None if a holder reports nothing."""
+    """Whether a holder reports that the service is up. None if a holder sends no report."""
     stopping_on: str | None = None
     """The node on which the service is still stopping. `state` is then `starting` or `paused`."""
     members: Sequence[str] = ()
@@ -216,6 +245,7 @@ class Service(_ServiceFields):
     mirror: Mirror | None = None
 
     def data(self) -> dict[str, object]:
+        """Return a dictionary in the format of `polity status --json`."""
         is_stopped = self.state == ServiceState.STOPPED
         return self._asdict() | {
             # Scripts rely on the values that `state` had in earlier releases.
@@ -239,7 +269,18 @@ class _ScheduledJobFields(NamedTuple):
 
 
 class ScheduledJob(_ScheduledJobFields):
-    """The row of a job. `state` is a value of `JobState`."""
+    """The state of a scheduled job.
+
+    Attributes:
+        role (str): The name of the job's role.
+        state (str): "done", "running", "paused", "unknown", "failed", "cut_off" (interrupted), "missed",
+            or "overrun" (still running when the next run is due).
+        line (str | None): The cron schedule, if the job has one.
+        zone (str | None): The time zone of the schedule, if known.
+        last (SlotRun | None): The most recent run, if there is one.
+        next (str | None): The next slot, or None if it is unknown or the job is paused.
+        last_success (str | None): When the job last succeeded, in ISO 8601 format (UTC), if known.
+    """
 
     last_success: str | None = None
     failures: int = 0
@@ -248,6 +289,7 @@ class ScheduledJob(_ScheduledJobFields):
     """The nodes that report a schedule."""
 
     def data(self) -> dict[str, object]:
+        """Return a dictionary in the format of `polity status --json`."""
         return self._asdict() | {
             "state": str(self.state),
             "last": self.last and self.last.data(),
@@ -258,7 +300,13 @@ class ScheduledJob(_ScheduledJobFields):
 
 
 class Maintenance(NamedTuple):
-    """A drained node or a paused or pinned role. `since` is None if no answering voter knows the time."""
+    """A drained node, a paused role or a pinned service.
+
+    Attributes:
+        name (str): The name of the node or role.
+        reason (str): The reason that the operator gave, or an empty string.
+        since (str | None): When it began, in ISO 8601 format (UTC). None if no responding voter knows.
+    """
 
     name: str
     reason: str
@@ -276,16 +324,37 @@ class _WorkFields(NamedTuple):
 
 
 class Work(_WorkFields):
-    """The state of all services, jobs and other roles."""
+    """The state of all services, jobs and other roles, as returned by `Polity.status`.
+
+    Attributes:
+        problems (Sequence[Problem]): All errors, followed by all warnings.
+        services (Sequence[Service]): The services.
+        jobs (Sequence[ScheduledJob]): The scheduled jobs.
+        held (Sequence[Service]): The locks and elected roles that have a holder.
+        vacant (Sequence[str]): The names of the locks and elected roles that have no holder.
+        drained (Sequence[Maintenance]): The drained nodes.
+        paused (Sequence[Maintenance]): The paused roles.
+        down_nodes (Sequence[str]): The nodes that have failed in Serf, and the voters that have left it.
+
+    Example:
+        ```python
+        work = polity.status()
+        print(work.headline)
+        for problem in work.problems:
+            print(problem.level, problem.text)
+        ```
+    """
 
     down_nodes: Sequence[str] = ()
 
     @property
     def pinned(self) -> list[Maintenance]:
+        """The pinned services."""
         return [service.pin for service in self.services if service.pin is not None]
 
     @property
     def level(self) -> Level | None:
+        """The level of the most severe problem, or None if there are no problems."""
         return self.problems[0].level if self.problems else None
 
     @property
@@ -337,7 +406,7 @@ class Work(_WorkFields):
             yield _counted(len(self.problems), "warning")
 
     def data(self) -> dict[str, object]:
-        """Return the verdict as a JSON object."""
+        """Return a dictionary in the format of `polity status --json`."""
         return {
             "level": str(self.level or "ok"),
             "headline": self.headline,

@@ -1,15 +1,21 @@
-"""`polity service`: addresses, mounts and services that are on a node only while it holds their role.
+"""Implements `polity service`, which keeps virtual IPs, mounts and services active only on a role's holder.
 
-A *tie* binds these *members* to a role. Start with `tie.py`, which says what systemd guarantees. Each room
-imports only from those below it:
+Start with `tie.py`, which explains what systemd guarantees. Identifiers in this package use these terms:
 
-- `setup/` is what the commands do, such as `add` and `remove`.
-- `supervisor/` is the process that stands by for the role, and holds it.
-- `guards/` gives the files that keep a member from starting without the role, and inspects and repairs them.
-- `storage/` has the disks below the mounts refuse all nodes but the holder, for `--fence disk`.
-- `members/` watches the members, stops them, and proves that they are gone.
-- `fences/` lets another node start while the holder is silent. `watchdog_owner.py` belongs to it, and stays
-  here because installed units name it.
-- `tie.py` and `definition.py` are the names and the record of a tie. By `job_lock.py`, a job shows the
-  supervisor that it runs.
+- A `tie` is a managed service: a role together with its resources on this node.
+- Its `members` are those resources, which are systemd units and virtual IPs.
+- Its `line` is its definition, stored as the command line of its supervisor.
+- The *work lock* is a second role, which a node keeps until all resources are confirmed to have stopped.
+
+Each subpackage imports only from those listed after it:
+
+- `setup/` implements the commands, such as `add` and `remove`.
+- `supervisor/` is the process that waits for the role and runs the service while it holds it.
+- `guards/` generates, inspects and repairs the files that prevent a unit from starting without the role.
+- `storage/` makes the disks reject every node but the holder, for `--fence disk`.
+- `members/` monitors and stops the resources, and verifies that they have stopped.
+- `fences/` decides when another node may start while the holder is unreachable. `watchdog_owner.py` belongs
+  to it, but stays here because installed units refer to its module name.
+- `tie.py` and `definition.py` define a service's paths and definition. `job_lock.py` lets a job signal to the
+  supervisor that it is running.
 """

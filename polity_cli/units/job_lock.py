@@ -1,7 +1,7 @@
-"""Tells a supervisor that a job of `--with` runs beside its members, and so may stop a service for a while.
+"""Lets a `--with` job signal to the supervisor that it is running, and may stop the service temporarily.
 
-Each job holds a shared lock on one file, which the kernel releases also after a kill. A job leaves the time
-of its end there, because the supervisor may see its last stop only afterwards.
+Each job holds a shared lock on one file, which the kernel releases even if the job is killed. A job also
+records there when it finished, because the supervisor may notice the job's last stop only afterwards.
 """
 
 import fcntl

@@ -1,4 +1,4 @@
-"""The record of a change to a running service that has not yet been seen to work.
+"""Records a change to a running service until the change is known to work.
 
 `polity service add` writes the record before it changes the definition. The supervisor deletes it once the
 service is stable. If the service fails first, the supervisor runs `setup/rollback.py`, which restores the

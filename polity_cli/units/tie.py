@@ -1,13 +1,16 @@
-"""The names and the record of a tie, and the part of the safety that a tie leaves to systemd.
+"""Defines the names, paths and stored definition of a managed service.
 
-- The *supervisor* is a unit of polity's own, which stands by for the role on each node (`supervisor.py`).
-- The *permit* is a file that exists only while the node may run the members. A drop-in makes it a condition
-  of each named unit, its sockets, its parts and its disk's check. So a start without the role does nothing.
-- Services are bound to the supervisor. If the supervisor dies or misses its watchdog's time, its
-  ExecStopPost= removes the addresses and kills the services' processes. The next supervisor ends and checks
-  the rest.
-- A service starts only while each mount before it in the line is mounted, and stops with that mount.
-- Mounts have no order with the supervisor, which would make a cycle with local-fs.target.
+A managed service relies on systemd for part of its safety:
+
+- The *supervisor* is a unit that polity installs on each node to wait for the role (`supervisor/`).
+- The *permit* is a file that exists only while the node may run the resources. A drop-in makes it a start
+  condition of each listed unit, its sockets, its parts and its file system check. Starting a unit without the
+  role therefore does nothing.
+- Services are bound to the supervisor. If the supervisor dies or misses its watchdog deadline, its
+  ExecStopPost= removes the virtual IPs and kills the services' processes. The next supervisor stops and
+  verifies the rest.
+- A service starts only while every mount listed before it is mounted, and stops with those mounts.
+- Mounts are not ordered against the supervisor, because that would create a cycle with local-fs.target.
 """
 
 import os

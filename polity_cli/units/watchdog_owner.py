@@ -1,10 +1,11 @@
-"""The one process of a node that opens its watchdog device: `python -m polity_cli.units.watchdog_owner`.
+"""Runs the only process that opens the watchdog device: `python -m polity_cli.units.watchdog_owner`.
 
-Each tie that works under `--fence watchdog` has a *claim*: a file in /run that says until when the device may
-be fed. The device is armed while there is a claim, and fed while no claim is overdue. Claims outlive
-supervisors and this process, and nothing here touches a disk while there is one.
+Each running service with `--fence watchdog` has a *claim*: a file in /run with the time until which the
+device may be fed. The device is armed while any claim exists, and is fed while none has expired. Claims
+survive the exit of supervisors and of this process, which never accesses a disk while a claim exists.
 
-Opening the device feeds it. So a new owner opens it only if it may feed it, and restarts postpone no reset.
+Opening the device also feeds it. A restarted process therefore opens it only if feeding is allowed, so that
+restarts cannot postpone a reset.
 """
 
 import ctypes

@@ -1,4 +1,4 @@
-"""The one table that says whether an objection makes a command refuse, wait or warn."""
+"""Defines, in one table, whether each objection makes a command refuse, wait or warn."""
 
 from collections.abc import Iterable
 from enum import Enum, IntEnum

@@ -1,4 +1,4 @@
-"""The part of `reader.py` that adds the queues of standbys to a view."""
+"""Reads the standby queues of the roles, for `reader.py` to add to a view."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The facts that a command has read about the cluster."""
+"""Defines `View`, the immutable set of facts that a command has read about the cluster."""
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence

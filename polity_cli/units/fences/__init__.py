@@ -1,5 +1,6 @@
-"""What lets another node start while the holder is silent. Each fence has a file of its name.
+"""Implements the fences, which determine when another node may take over from an unreachable holder.
 
-To add a fence, write a file with a subclass of `Fencing` (`interface.py`), name it in `wire/fence.py`, and
-list it in `registry.py`. `--fence` then accepts it; its help is in `cli/services/options.py`.
+Each fence has a module of the same name. To add one, subclass `Fencing` (`interface.py`), add its name to
+`wire/fence.py`, and list it in `registry.py`. `--fence` then accepts it. Its help text is in
+`cli/services/options.py`.
 """

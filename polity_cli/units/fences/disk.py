@@ -1,4 +1,4 @@
-"""`--fence disk`: the work lock lapses with its lease, and the storage refuses the old holder."""
+"""Implements `--fence disk`: the work lock expires with its lease, and the storage rejects the old holder."""
 
 from polity_cli.units.fences.interface import Fencing
 

@@ -1,4 +1,4 @@
-"""What polity asks of a fence. The defaults are those of a fence that does nothing on the node."""
+"""Defines the interface of a fence. The default methods do nothing on the node."""
 
 from collections.abc import Iterator
 from typing import NamedTuple

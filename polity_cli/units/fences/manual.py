@@ -1,4 +1,4 @@
-"""`--fence manual`: no other node starts until the silent one is back, or a person unblocks the role."""
+"""Implements `--fence manual`: failover waits until the holder is back or an operator unblocks the role."""
 
 from polity_cli.run.job import Bounds
 from polity_cli.units.fences.interface import Fencing

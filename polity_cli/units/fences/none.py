@@ -1,4 +1,4 @@
-"""`--fence none`: another node starts when the lease has ended, and trusts that the work has stopped."""
+"""Implements `--fence none`: once the lease expires, another node assumes that the service has stopped."""
 
 from polity_cli.units.fences.interface import Fencing
 

@@ -1,4 +1,4 @@
-"""Lists the fences."""
+"""Maps each value of `--fence` to its implementation."""
 
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.disk import DiskFence

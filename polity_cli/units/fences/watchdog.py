@@ -1,6 +1,7 @@
-"""`--fence watchdog`: a node that cannot stop its work in time is reset by its watchdog device.
+"""Implements `--fence watchdog`: a node that cannot stop a service in time is reset by its watchdog.
 
-Each tie at work has a claim on the device, and `watchdog_owner.py` feeds it while no claim has run out.
+Each running service has a *claim*, which is a file with a deadline. `watchdog_owner.py` feeds the device only
+while no claim has expired.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Finds the watchdog devices of this machine, knows which of them cannot reset it, and opens one."""
+"""Lists this machine's watchdog devices, detects those that cannot reset it, and opens a usable one."""
 
 import fcntl
 import os

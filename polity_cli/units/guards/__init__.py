@@ -1,6 +1,6 @@
-"""The files that keep a member from starting without its role.
+"""Manages the systemd files that prevent a unit from starting on a node that does not hold its role.
 
-`layout.py` says where they are, and `unit_texts.py` puts them together. In the supervisor, `upkeep.py`
-repeats `inspection.py` and `repair.py`. `neighbours.py` names the units that do not move with a tie,
-and `ordering.py` keeps lines and hints free of ordering cycles.
+`layout.py` decides where the files go, and `unit_texts.py` generates them. In the supervisor, `upkeep.py`
+periodically runs `inspection.py` and `repair.py`. `neighbours.py` finds related units that do not move with
+the service, and `ordering.py` keeps definitions and hints free of ordering cycles.
 """

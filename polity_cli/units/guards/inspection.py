@@ -1,7 +1,7 @@
-"""The one inspection of a tie on this node, for `polity service add`, `polity doctor` and the supervisor.
+"""Checks the local setup of a managed service, for `polity service add`, `polity doctor` and the supervisor.
 
-It finds what would let a member start without the role, or would keep the node from taking over.
-`neighbours.py` has the advice on units that are not members.
+It finds anything that would let a unit start without the role, or would prevent this node from taking over.
+`neighbours.py` covers related units that are not part of the service.
 """
 
 import os

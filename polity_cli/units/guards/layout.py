@@ -1,7 +1,8 @@
-"""Says which files a tie needs on this machine, and how they differ from those that it has.
+"""Determines which systemd files a managed service needs, and how the installed files differ.
 
-Each drop-in exists twice. systemd reads the one in /etc from the first moment of a boot, when /usr/local may
-not be mounted. `systemctl revert` deletes that one, and so uncovers the one in /usr/local.
+Each drop-in is installed twice. systemd can read the copy in /etc from the very start of a boot, when
+/usr/local may not be mounted yet. `systemctl revert` deletes that copy, and the one in /usr/local then takes
+effect.
 """
 
 import os

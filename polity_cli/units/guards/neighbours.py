@@ -1,4 +1,4 @@
-"""Reads systemd's graph in both directions, and names the units that do not move with a tie."""
+"""Finds the dependencies and dependents of a managed service that would not move with it."""
 
 import re
 import shlex

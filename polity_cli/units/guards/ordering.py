@@ -1,8 +1,9 @@
-"""Checks a line against the order in which systemd starts units.
+"""Checks that the order of a service's units is compatible with systemd's own ordering.
 
-systemd breaks an ordering cycle by dropping any one of its jobs, which may be the network's at a boot. A tie
-adds one chain: what the supervisor needs, the supervisor, and the members as the line names them. So it makes
-a cycle only if systemd orders two links of that chain the other way round.
+systemd breaks an ordering cycle by dropping an arbitrary job, which during a boot may be the one that starts
+the network. A managed service adds a single chain: the supervisor's dependencies, the supervisor, and then
+the units in the listed order. This creates a cycle only if systemd already orders two elements of the chain
+the other way round.
 """
 
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""Brings the files of a tie back to what `polity service add` would write now, under running members."""
+"""Restores a service's systemd files to what `polity service add` would write, without stopping it."""
 
 import os
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
-"""Repeats the inspection of a tie in its supervisor, and repairs the tie's own files.
+"""Periodically inspects a managed service from its supervisor, and repairs the files that polity installed.
 
-This has its own thread, because systemd and the disks may hang. It never stops a member.
+This runs in its own thread, because systemd and the disks may hang. It never stops a resource.
 """
 
 import threading

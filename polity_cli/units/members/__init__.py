@@ -1,9 +1,10 @@
-"""The addresses, mounts and services of a tie: how they are observed, started, stopped and proved gone.
+"""Monitors, starts and stops the resources (`members`) of a service, and verifies that they have stopped.
 
-A supervisor reaches them through `group.py`. `starts.py` and `judge.py` are the pure rules for a snapshot.
-`members.py` looks at them, and `removal.py` has the order of a stop. Both leave to `kinds/` what is
-particular to a service, a container or a mount.
+The supervisor uses this package through `group.py`. `starts.py` and `judge.py` are pure rules over a snapshot
+of the units. `members.py` reads their state, and `removal.py` stops them in order. Both delegate to `kinds/`
+whatever is specific to services, containers or mounts.
 
-Addresses are no kind. They have no unit, no drop-in and no place in the line: `address_keeper.py` sets them
-before the first unit, gives them the lifetime of the work lock, and removes them after the last unit.
+Virtual IPs are handled separately, because they have no unit, drop-in or position in the start order.
+`address_keeper.py` assigns them before the first unit starts, limits their lifetime to that of the work lock,
+and removes them after the last unit has stopped.
 """

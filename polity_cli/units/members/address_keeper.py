@@ -1,9 +1,10 @@
-"""Keeps the floating addresses of a tie on their cards, in a thread of its own.
+"""Keeps the virtual IPs of a service assigned to their network interfaces, in a separate thread.
 
-The supervisor's thread only says until when the work lock covers them. However late this thread is:
+The supervisor's thread only sets the time until which the work lock covers the addresses. Two rules keep this
+safe, however much this thread is delayed:
 
-- It computes each lifetime from that moment, just before it tells the kernel.
-- It reads the order, and changes addresses, only under the lock that a removal takes too.
+- It computes each lifetime from that time, immediately before passing it to the kernel.
+- It reads the request and changes addresses only while holding the lock that a removal also takes.
 """
 
 import socket

@@ -1,4 +1,7 @@
-"""A floating address, and its card. It goes through netlink, so no program's start delays its removal."""
+"""Parses virtual IPs, chooses their network interfaces (`card`), and assigns and removes them.
+
+This uses netlink directly, so that removing an address never has to wait for a program to start.
+"""
 
 import re
 import socket

@@ -1,4 +1,4 @@
-"""Reads from a unit which stack it starts. This needs no Compose file, which a standby may lack."""
+"""Parses a unit's Docker Compose command without reading the Compose file, which a standby may not have."""
 
 import grp
 import os

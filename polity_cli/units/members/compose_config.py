@@ -1,4 +1,4 @@
-"""Asks Compose which project and services a command starts. The labels of containers do not tell that."""
+"""Asks Compose which project and services a command starts, because container labels do not show that."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""What the files of Docker and Podman tell about containers, without the cost of a client."""
+"""Reads container state from the files of Docker and Podman, which is cheaper than running a client."""
 
 import os
 import re

@@ -1,7 +1,8 @@
-"""Finds the parts of a service: the units that it starts, and that systemd stops with it.
+"""Finds the *parts* of a service: units that it starts, and that systemd stops together with it.
 
-An example is nfs-mountd, which starts before nfs-server. Nothing in its own file keeps it off a standby. So a
-part gets the guard of its service, and no order that could make a cycle. It then moves as any other follower.
+An example is nfs-mountd, which starts before nfs-server. Nothing in its own unit file prevents it from
+running on a standby. A part therefore gets the same start condition as its service, but no ordering, which
+could create a cycle. It then moves like any other follower.
 """
 
 from polity_cli.system.systemd import ServiceType, State

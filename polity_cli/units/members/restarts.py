@@ -1,4 +1,4 @@
-"""Counts the restarts that `--restarts` allows. A file keeps them while the supervisor replaces itself."""
+"""Counts local restarts for `--restarts`. The counts are kept in a file to survive a supervisor reload."""
 
 import json
 from collections import Counter

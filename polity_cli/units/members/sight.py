@@ -1,4 +1,4 @@
-"""What polity sees of a member beyond the state that systemd gives it."""
+"""Defines what polity observes about a resource in addition to its state in systemd."""
 
 from typing import NamedTuple
 

@@ -1,4 +1,4 @@
-"""Tells the crash of a stack's container from the end of a job. systemd sees neither."""
+"""Distinguishes a crashed container in a Compose stack from a finished job. systemd notices neither."""
 
 import time
 from collections.abc import Sequence

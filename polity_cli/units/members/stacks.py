@@ -1,4 +1,4 @@
-"""Finds the containers of a stack by the labels that Compose gives them, and ends them."""
+"""Finds the containers of a Compose stack by their labels, and stops them."""
 
 import json
 import os

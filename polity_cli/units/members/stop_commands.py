@@ -1,7 +1,7 @@
-"""Judges the stop commands of a service that is down, and runs them again.
+"""Checks whether the stop commands of an inactive service succeeded, and reruns those that did not.
 
-systemd calls a unit stopped even if its ExecStop= has failed. It skips ExecStop= after a start that failed
-half-way, and after a crash of the main process, which may have been a mere client of the real work.
+systemd reports a unit as stopped even if its ExecStop= failed. It also skips ExecStop= after a partial start,
+and after a crash of the main process, which may have been only a client of the actual server.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Knows the states of a tie's units, and runs `systemctl` only when they may have changed."""
+"""Caches the states of a service's units, and runs `systemctl` only when they may have changed."""
 
 import threading
 from math import inf

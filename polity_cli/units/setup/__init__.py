@@ -1,5 +1,5 @@
-"""What the commands of `polity service` do to a tie.
+"""Implements the `polity service` commands that set up, change and remove a managed service.
 
-In `add`, `admission.py` refuses a line, `plan.py` chooses the way that stops the least, `install.py` acts,
-and `outcome.py` waits.
+For `add`, `admission.py` validates the definition, `plan.py` chooses the least disruptive way to apply it,
+`install.py` applies it, and `outcome.py` waits for the result.
 """

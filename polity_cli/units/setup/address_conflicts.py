@@ -1,4 +1,4 @@
-"""Keeps `polity service add` from taking an address that is in use. A take-over makes no such check."""
+"""Prevents `polity service add` from taking an IP address that is in use. A failover skips this check."""
 
 from collections import defaultdict
 from collections.abc import Sequence

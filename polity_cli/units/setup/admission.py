@@ -1,4 +1,4 @@
-"""Decides whether `polity service add` may tie these members: by the line, this node, and the cluster."""
+"""Validates a definition for `polity service add`: on its own, against this node, and against the cluster."""
 
 import shutil
 from collections.abc import Collection, Mapping

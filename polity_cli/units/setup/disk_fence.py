@@ -1,4 +1,4 @@
-"""What the commands do for `--fence disk`: admit it, try it, and undo it on the last node that had it."""
+"""Validates and tests `--fence disk`, and unfences the disk when the last node stops using that fence."""
 
 import os
 from contextlib import suppress

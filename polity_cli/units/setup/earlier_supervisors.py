@@ -1,6 +1,6 @@
-"""Makes a record from the line that a supervisor of an earlier release shows in `systemctl status`.
+"""Builds a `Record` from the status line that an older supervisor shows in `systemctl status`.
 
-Those supervisors serve no record. The words here are theirs, so they must not change.
+Those supervisors have no record socket. The strings here match their output, so they must not change.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Lets the watchdog device reset this machine, to show that it can."""
+"""Tests the watchdog device by letting it reset this machine."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""Tries a new health check on the running work, before a supervisor would stop that work for it."""
+"""Tests a new health check against the running service, so that a faulty check does not cause an outage."""
 
 from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session

@@ -1,4 +1,7 @@
-"""Writes the files of a tie and puts them in force. After any step, the same `add` can do the rest."""
+"""Installs and activates the files of a service.
+
+If it is interrupted, the same `add` command completes it.
+"""
 
 import os
 

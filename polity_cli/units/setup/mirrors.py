@@ -1,4 +1,4 @@
-"""What the commands do for a mirrored disk: admit a half, and accept a loss."""
+"""Checks a DRBD node for `polity service add`, and implements `polity service accept-loss`."""
 
 from collections.abc import Mapping
 from contextlib import suppress

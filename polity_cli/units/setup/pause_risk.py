@@ -1,4 +1,4 @@
-"""Warns `add` and `doctor` of a shared disk whose fence stands still with its virtual machine."""
+"""Warns when a shared disk relies on a watchdog that would stop if its virtual machine were paused."""
 
 from collections.abc import Iterator
 

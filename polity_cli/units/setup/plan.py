@@ -1,4 +1,4 @@
-"""Chooses how a line of `polity service add` comes into force. `install.py` carries that out."""
+"""Chooses how `polity service add` applies a definition. `install.py` carries out the plan."""
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum

@@ -1,4 +1,4 @@
-"""Brings the ties of this machine up to the installed version, and stops no work for that."""
+"""Switches this machine's supervisors to the installed version without stopping their services."""
 
 from collections.abc import Iterator
 from enum import StrEnum

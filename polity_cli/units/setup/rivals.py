@@ -1,4 +1,4 @@
-"""Asks the other nodes whether a job has the role of a new tie, or another role its disk or address."""
+"""Checks that no job uses the role of a new service, and that no other role uses its disk or address."""
 
 import os
 from collections.abc import Collection, Iterator, Mapping

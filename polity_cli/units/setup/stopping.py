@@ -1,4 +1,4 @@
-"""Stops a supervisor, its members and its fence for `add` and `remove`, and clears what they leave."""
+"""Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files."""
 
 import os
 import shutil

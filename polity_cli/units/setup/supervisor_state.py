@@ -1,4 +1,4 @@
-"""What a command can learn of a supervisor on its own machine, whichever version that supervisor has."""
+"""Reads the state of a local supervisor of any version, for use by commands."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager

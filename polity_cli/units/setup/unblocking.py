@@ -1,4 +1,7 @@
-"""Takes a person's word that the work of a blocked role is gone: for the voters, and for this node."""
+"""Implements `polity service unblock`, with which an operator confirms that a blocked service has stopped.
+
+It releases the work lock, and informs the local supervisor if that is the one that is blocked.
+"""
 
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,8 @@
-"""Takes a tie off this machine. After any step, the same `remove` can do the rest.
+"""Removes a service from this machine. If it is interrupted, the same `remove` command completes it.
 
-The supervisor's file is the one record of a tie, but some steps must follow its deletion. So a *tombstone*
-keeps the line from the moment at which the members are stopped or let go, until the role is retired.
+The supervisor's unit file is the only record of a service, but some steps have to run after that file is
+deleted. A *tombstone* file therefore keeps the definition from the time the resources are stopped or become
+unmanaged until the role is retired.
 """
 
 import os

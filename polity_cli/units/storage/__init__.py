@@ -1,6 +1,6 @@
-"""The storage below the mounts of a tie with `--fence disk`, which lets only the holder write.
+"""Implements `--fence disk`, with which the storage accepts writes only from the holder.
 
-`interface.py` says what polity asks of a kind of storage, and `registry.py` chooses the kind. `devices.py`
-finds the disks. `shared.py` is a disk that all nodes reach: `reservations.py` has its rules, and `scsi.py`
-its commands. `mirror/` is a disk that DRBD mirrors.
+`interface.py` defines what a kind of storage must provide, and `registry.py` chooses the kind. `devices.py`
+finds the disks. `shared.py` handles a disk that all nodes can access, using the rules in `reservations.py`
+and the commands in `scsi.py`. `mirror/` handles a disk that DRBD replicates.
 """

@@ -1,4 +1,4 @@
-"""Finds the whole disks below the mounts of a tie, also while its LVM and LUKS layers are inactive."""
+"""Finds the physical disks under a service's mounts, even while its LVM and LUKS layers are inactive."""
 
 import os
 import re

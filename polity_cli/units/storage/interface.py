@@ -1,4 +1,4 @@
-"""What polity asks of a kind of storage. Each method may hang, and may raise Unfit or OSError."""
+"""Defines the interface of a kind of storage. Any method may hang, or raise Unfit or OSError."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping

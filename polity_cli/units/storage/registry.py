@@ -1,4 +1,4 @@
-"""Chooses the kind of storage for a tie."""
+"""Chooses the kind of storage for a service: a shared disk or a DRBD mirror."""
 
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition

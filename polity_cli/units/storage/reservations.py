@@ -1,18 +1,18 @@
-"""The order of steps by which the holder of a work lock becomes the only writer of a disk.
+"""Uses SCSI reservations to make the holder of the work lock the only node that can write to a disk.
 
-A reserved disk accepts writes, and the removal of keys, only from paths with a key. So a node
+A reserved disk accepts writes and key removals only from paths with a registered key. A node therefore:
 
 1. registers a key that no earlier term has used;
 2. reads the other keys;
-3. only then has a quorum confirm its lock, so that all those keys are of earlier holders;
+3. only then has a quorum confirm its lock, which proves that those keys belong to earlier holders;
 4. removes those keys, and reserves the disk;
-5. reads back that it has the reservation and the only key, or else returns to step 2.
+5. verifies that it has the reservation and the only key, and otherwise returns to step 2.
 
-A node may be paused between any two steps. If it is deposed before step 3, it removes no key. If that happens
-later, it does not know the key of its successor, which removes the node's own.
+A node may be paused between any two steps. If it loses the lock before step 3, it removes no key. If it loses
+the lock later, it does not know its successor's key, and the successor removes this node's key.
 
-No disk can refuse step 1. Under a mount, that step would let stale data through, so it has a confirmation
-and a read of the reservation on either side.
+A disk cannot refuse step 1. While the file system is mounted, that step could let stale writes through, so it
+is both preceded and followed by a confirmation of the lock and a read of the reservation.
 """
 
 import hashlib

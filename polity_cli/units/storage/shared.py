@@ -1,4 +1,4 @@
-"""Disks that all nodes reach, and that the holder reserves. The reservation outlasts a stop."""
+"""Implements the `Storage` interface for shared SCSI disks. The holder's reservation remains after a stop."""
 
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,10 +1,13 @@
-"""The process of a tie's own unit, which stands by, holds the role and runs the members.
+"""Implements the supervisor, the process that waits for a service's role and then runs its resources.
 
-`supervisor.py` is the loop, and `rules/` makes its decisions. These observe and act for it:
+`supervisor.py` is the main loop, and `rules/` makes its decisions. The other modules observe and act:
 
-- `role_keeper.py` has the role, and `custody.py` the work lock. `errands.py` runs their calls to the voters.
-- `timers.py` sets what ends the work if this process fails, and `checks.py` runs the health checks.
-- `storage_keeper.py` takes and checks the storage of `--fence disk`.
-- `control.py` takes orders, and `succession.py` hands over to a new program.
-- `publisher.py` says what the supervisor does.
+- `role_keeper.py` manages the role, and `custody.py` the work lock. `errands.py` runs their calls to the
+  voters in the background.
+- `timers.py` sets the timers that stop the service if this process fails, and `checks.py` runs the health
+  checks.
+- `storage_keeper.py` acquires and monitors the storage for `--fence disk`.
+- `control.py` receives requests (`orders`) from local commands, and `succession.py` hands over to a new
+  program on a reload.
+- `publisher.py` reports the supervisor's state.
 """

@@ -1,8 +1,9 @@
-"""Lets a new supervisor take over members that run already, as if it had started them.
+"""Lets a new supervisor adopt resources that are already running, as if it had started them.
 
-Only `polity service add` asks for that, and only once: after a crash, nobody knows what the members have
-missed. And only work that has run alone is adopted. If another node has had the disk meanwhile, this node's
-caches are stale, so the members stop as on any standby.
+Only `polity service add` requests an adoption, and the request is valid once, because after a crash there is
+no way to know what the resources have missed. A service is adopted only if it ran nowhere else in the
+meantime. If another node has used the disk, this node's caches are stale, so the resources are stopped as on
+any standby.
 """
 
 import os
@@ -27,16 +28,16 @@ from polity_cli.units.supervisor.rules.facts import AdoptionFacts, LeaseFacts
 from polity_cli.units.tie import ManagedService
 
 LIMIT_S = 30.0
-"""Enough for two elections by busy hooks. Until then the members run without a lease, as they did before."""
+"""Allows for two elections with slow hook voters. Until then the resources keep running without a lease."""
 
 
 class Adoption:
-    """One attempt to adopt the members of a job."""
+    """One attempt to adopt the running resources of a service."""
 
     def __init__(self, job: Job) -> None:
         self._job = job
         self._free_locks: dict[str, Tenure] = {}
-        """The tenure in which each lock was first seen without another node's work."""
+        """The tenure at which each lock was first seen to be unused by other nodes."""
         self._patience = Deadline(LIMIT_S)
         self._facts = AdoptionFacts()
 
@@ -49,7 +50,7 @@ class Adoption:
         )
 
     def check(self, client: Client, stop: Stop) -> None:
-        """Look for an obstacle, after a pause unless this is the first poll. Lasting silence is one."""
+        """Check for an obstacle, pausing first on repeated calls. A lasting lack of replies counts as one."""
         if self._facts.is_checked and stop.wait(RETRY_S):
             return
         why = "acquiring the role took too long"
@@ -95,7 +96,7 @@ class Adoption:
 
 
 def gap_in(states: Mapping[str, State]) -> str:
-    """Return which unit runs without an earlier member, such as a database without its disk; or ""."""
+    """Describe a unit that is running while an earlier one, such as its mount, is down; or return ""."""
     missing = ""
     for unit, state in states.items():
         if is_down(state):
@@ -106,12 +107,12 @@ def gap_in(states: Mapping[str, State]) -> str:
 
 
 def request(tie: ManagedService) -> None:
-    """Have the next supervisor adopt its members, even if this process ends before that. Raises Unfit."""
+    """Ask the next supervisor to adopt the resources, even if this process exits first. Raises Unfit."""
     apply(FileChanges({_request_file(tie): ""}, []))
 
 
 def take_request(tie: ManagedService) -> bool:
-    """Return whether an adoption was asked for. Each request counts once."""
+    """Consume the adoption request, and return whether there was one."""
     with suppress(FileNotFoundError):
         os.unlink(_request_file(tie))
         return True
@@ -119,7 +120,10 @@ def take_request(tie: ManagedService) -> bool:
 
 
 def _request_file(tie: ManagedService) -> str:
-    """Return a path beside the supervisor's folder, which exists only while it runs. No unit has a comma."""
+    """Return a path outside the runtime directory, which systemd deletes when the supervisor exits.
+
+    Unit names cannot contain a comma, so the path cannot collide with another service's directory.
+    """
     return f"{tie.runtime_folder},adopt"
 
 

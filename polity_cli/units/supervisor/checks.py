@@ -1,4 +1,4 @@
-"""Runs the health checks that a decision wants. The role's `Holder` counts their results."""
+"""Runs the health checks that a decision requests. The role's `Holder` counts their results."""
 
 import os
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ class Checks:
         self._uncounted: list[list[str] | None] = []
 
     def keep(self, wanted: HealthCheckPlan, holder: Holder, environment: Mapping[str, str]) -> None:
-        """Count the results so far, or else begin anew for a later start. Raises OSError."""
+        """Count new results, or restart the checks if a unit has restarted. Raises OSError."""
         if wanted.changed_s != self._changed_s:
             self.close()
             self._changed_s = wanted.changed_s
@@ -48,7 +48,7 @@ class Checks:
             self._checker = Checker(health, environment, probes=self._has_probed)
 
     def _count(self, results: list[str] | None, holder: Holder) -> None:
-        """Note all results, but keep probes from the holder: they use up no retry and no start period."""
+        """Record the results. Probes bypass the `Holder`, so they affect neither retries nor start period."""
         if results is None:
             holder.on_checks(None, boottime_s())
             return

@@ -1,10 +1,10 @@
-"""The two sockets by which commands reach a supervisor on the same machine.
+"""Implements the two Unix sockets through which local commands talk to a supervisor.
 
-On `control`, root gives orders. An order is one word. The answer is `ok`, or else says what has failed. A
-signal would not do, because it ends a supervisor that is too old for orders, and its work.
+On `control`, root sends a request (a `ControlCommand`). The reply is `ok` or an error message. Signals are
+not used, because they would kill a supervisor that is too old to handle them, and its service with it.
 
-On `record`, any user gets the latest `Record`, also while an order is pending. The supervisor reads nothing
-there, and tells no more than `systemctl status` does.
+On `record`, any user can read the latest `Record`, even while a request is pending. The supervisor reads no
+input from that socket, and reveals no more than `systemctl status` does.
 """
 
 import os
@@ -38,7 +38,7 @@ _OK = "ok"
 _LONGEST_MESSAGE = 4096
 _LONGEST_RECORD = 1 << 18
 _ANSWER_S = 2.0
-"""A thread of its own sends the record, so only a process that is frozen or starved takes longer."""
+"""A dedicated thread sends the record, so only a frozen or starved process takes longer than this."""
 _RETRY_S = 0.1
 """Nothing listens while a supervisor is being replaced."""
 
@@ -50,7 +50,7 @@ class ControlCommand(StrEnum):
 
 
 class Control:
-    """The supervisor's end. `line` is the one that it runs. The simulation replaces this class."""
+    """The supervisor's end of the sockets. `line` is its running definition. The simulation replaces this."""
 
     def __init__(
         self, tie: ManagedService, line: SupervisorCommand, notify_socket: str, inherited: Package | None
@@ -65,12 +65,12 @@ class Control:
         self._has_record = threading.Event()
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
-        """Take orders from now on. Questions wait for the first `publish`. Raises OSError."""
+        """Start accepting requests. Reads of the record block until the first `publish`. Raises OSError."""
         start_thread("polity record", self._serve_record, _listen(self._tie, _RECORD, 0o666))
         start_thread("polity control", self._serve, _listen(self._tie, _ORDERS, 0o600), on_reload_error)
 
     def publish(self, record: Record) -> None:
-        """Answer commands with this record from now on. Waits for no command, and for no disk."""
+        """Serve this record from now on. This never blocks on a client or a disk."""
         is_news = self._record is None or record.left != self._record.left
         if is_news and record.mode is not Mode.ENDED:
             _note_block(self._tie, record)
@@ -78,7 +78,7 @@ class Control:
         self._has_record.set()
 
     def execute(self, order: Replace, inheritance: HandoverState, report: int | None) -> None:
-        """Replace this program. Returns only after a failure, which ends the order."""
+        """Replace this program. This returns only on failure, after reporting the error to the requester."""
         package = Package(inheritance, self._line.values("ip"), self._caller, report)
         try:
             replacement.execute(order.command, package, self._notify_socket)
@@ -86,14 +86,14 @@ class Control:
             self.orders.finish(f"{order.command[0]} cannot be started: {error.strerror}")
 
     def stop_cause(self) -> str:
-        """Return who has stopped the members or the supervisor. This asks systemd, so it may take long."""
+        """Return why the service or supervisor was stopped. This queries systemd, so it may be slow."""
         if noted := read(_cause_file(self._tie)):
-            note_stop_cause(self._tie, "")  # the command may have been killed, and this process lives on
+            note_stop_cause(self._tie, "")  # use it once, in case the command was killed
             return noted
         return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_PERSON
 
     def announce(self) -> None:
-        """Tell the command that has ordered the replacement that the new program is at work."""
+        """Notify the command that requested the reload that the new program is running."""
         assert self._inherited is not None
         if self._inherited.report is not None:
             os.close(self._inherited.report)
@@ -180,7 +180,7 @@ class Control:
 
 def note_stop_cause(tie: ManagedService, cause: str) -> None:
     """Tell the supervisor why it is about to be stopped, for the role's log."""
-    with suppress(OSError):  # it does not run
+    with suppress(OSError):  # the supervisor is not running
         files.replace(_cause_file(tie), cause.encode(), 0o644)
 
 
@@ -189,7 +189,7 @@ def _cause_file(tie: ManagedService) -> str:
 
 
 def _note_block(tie: ManagedService, record: Record) -> None:
-    """Keep the record of a blocked stop for the time after this process, or remove it."""
+    """Save the record of a blocked stop so that it survives this process, or delete it once unblocked."""
     with suppress(OSError):
         if record.left:
             files.replace(_block_file(tie), record.encode(), 0o644)
@@ -204,7 +204,10 @@ def last_block(tie: ManagedService) -> Record | None:
 
 
 def _block_file(tie: ManagedService) -> str:
-    """Return a path beside the supervisor's folder, which systemd removes. No unit has a comma."""
+    """Return a path outside the runtime directory, which systemd deletes when the supervisor exits.
+
+    Unit names cannot contain a comma, so the path cannot collide with another service's directory.
+    """
     return f"{tie.runtime_folder},blocked"
 
 
@@ -215,7 +218,7 @@ def ask(tie: ManagedService) -> Record:
 
 
 def takes_orders(tie: ManagedService) -> bool:
-    """Whether a supervisor listens for orders now. The socket's file outlasts the program that made it."""
+    """Return whether a supervisor accepts requests. The socket file alone may be left from an old process."""
     try:
         with _connection(tie, _ORDERS, _ANSWER_S):
             return True
@@ -226,7 +229,7 @@ def takes_orders(tie: ManagedService) -> bool:
 
 
 def order(tie: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
-    """Return why the order has failed, or "". Raises TimeoutError, and the order then stands."""
+    """Send a request, and return its error or "". After a TimeoutError the request remains pending."""
     while left_s := deadline.left_s():
         try:
             with _connection(tie, _ORDERS, left_s) as line:

@@ -1,4 +1,4 @@
-"""Takes, renews and gives back the work lock, by which this node answers for its work until that is gone."""
+"""Acquires, renews and releases the work lock, which this node holds until its resources have stopped."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -26,17 +26,17 @@ from polity_cli.units.supervisor.rules.facts import LockFacts
 
 
 class WorkLockManager:
-    """Each method that returns a `Task` prepares one errand."""
+    """Manages the work lock. Methods that return a `Task` prepare a background task without running it."""
 
     def __init__(self, node: NodeParts, double_mounts: DoubleMounts) -> None:
         self.renewals: Renewals | None = None
         self.has_killed = False
-        """Whether the work got KILL since the lock was last given back."""
+        """Whether the service was sent SIGKILL since the lock was last released."""
         self._node = node
         self._double_mounts = double_mounts
         self._is_owed = False
         self._kept_name: str | None = None
-        """Of a lock that is still pinned to this node, although its work is gone."""
+        """The name of a lock that is still pinned to this node, although the service has stopped."""
         self._lacks_polity = False
         self._pin_seen_s: dict[int, float] = {}
         """When the latest pin became known here, by its term."""
@@ -46,7 +46,7 @@ class WorkLockManager:
         self.use_fence(fence, fence.armed_timeout_s())
 
     def use_fence(self, fence: Fencing, timeout_s: int) -> None:
-        """Give the next lock a lease that outlasts a reset with this time-out."""
+        """Make the next lock's lease long enough for a watchdog with this timeout to reset the node."""
         node = self._node
         self.timeout_s = timeout_s
         self.bounds = fence.lock_bounds(node.job.bounds, timeout_s)
@@ -56,7 +56,7 @@ class WorkLockManager:
         return FenceTiming(deadline_s - self.bounds.grace_s, self.bounds, self.timeout_s)
 
     def facts(self, role: Renewals | None) -> LockFacts:
-        """Take the latest answers. `role` is given while the work runs without a pin."""
+        """Process the latest renewals, and return the lock's state. Pass `role` while running unpinned."""
         self._apply_renewals(role)
         return LockFacts(
             lease=lease_of(self.renewals) if self.renewals else None,
@@ -93,16 +93,16 @@ class WorkLockManager:
                 raise Busy(f"{session.node} must first release its work locks")
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
-        """Pin the lock to this node, for the run that stands by. Raises Busy, and other errors of polity."""
+        """Pin the work lock to this standby, as a disk pin requests. Raises Busy or another PolityError."""
         try:
             if not self._lock.pin_on_request(session, seat, request):
                 raise Busy(f"{seat} should be pinned here, but its work lock is not free")
-        finally:  # whatever this node may have won, it frees once that is no pin
+        finally:  # the lock may have been acquired despite an error, and must be released after the pin
             self._kept_name = lock_of(seat)
             self._node.waker.wake()
 
     def _apply_renewals(self, role: Renewals | None) -> None:
-        """Take the latest answers, and follow the lock into a later tenure of this node."""
+        """Process the latest renewals, and switch to a later tenure of the lock if this node holds it."""
         renewals = self.renewals
         if renewals is None:
             return
@@ -117,9 +117,9 @@ class WorkLockManager:
         self.renewals = renewals.continued_in(later)
 
     def _may_have_moved(self, role: Renewals, pin: Tenure) -> bool:
-        """Return whether it is still unknown if the role was here when the pin was decided, and find out.
+        """Return whether the role may have moved before the pin was decided, and request a renewal to check.
 
-        A transfer that has seen no pin has succeeded, and the pinned work must not take that role back.
+        A transfer that saw no pin has already reported success, so the pin must not take the role back.
         """
         if pin.term not in self._pin_seen_s:
             self._pin_seen_s = {pin.term: boottime_s()}
@@ -128,14 +128,17 @@ class WorkLockManager:
         return not role.holder.lost and role.confirmed_s < self._pin_seen_s[pin.term]
 
     def _continues_in(self, tenure: Tenure) -> bool:
-        """Whether a tenure is a step of a pin. Only this process proposes the step that has a lease."""
+        """Return whether a tenure continues this node's lock through a pin or an unpin.
+
+        Only this process proposes the final step, which gives the lock a lease again.
+        """
         assert self.renewals is not None
         held = self.renewals.held
         is_own = tenure.holder == held.node and tenure.term > held.tenure.term
         is_after_pin = not (held.tenure.is_leased or held.tenure.is_pinned or self.renewals.holder.is_pinned)
         return is_own and (not tenure.is_leased or (is_after_pin and self._node.fence.lapses))
 
-    # Getting the lock
+    # Acquiring the lock
 
     def taking(self, seat: str, timeout_s: int) -> Task:
         def on_wait(why: str) -> None:
@@ -173,7 +176,7 @@ class WorkLockManager:
         return Task(resume, self.hold)
 
     def restoring_lease(self) -> Task:
-        """Propose a lock that can lapse. Whatever the outcome, the deadline stays until a later pin."""
+        """Propose a lock that can expire. Whatever the outcome, the deadline applies until the next pin."""
         assert self.renewals is not None
         renewals = self.renewals
         held = renewals.held
@@ -196,13 +199,13 @@ class WorkLockManager:
         self._news = ""
         self._failures = 0
 
-    # Giving it back
+    # Releasing the lock
 
     def releasing(self, *, is_for_new_line: bool) -> Task:
-        """Give back the lock whose work has ended, so that the next holder need not wait for its lease."""
+        """Release the lock after a verified stop, so that the next holder need not wait for its lease."""
         assert self.renewals is not None
         held = self.renewals.held
-        # The role may keep its term, so only the lock's log can tell of a new line.
+        # The role may keep its term, so only the lock's log can record a changed definition.
         reason = self._last_words(reasons.CHANGED if is_for_new_line else reasons.WORK_GONE)
         return self._giving_back(lambda: self._lock.give_back(held, reason))
 
@@ -218,7 +221,10 @@ class WorkLockManager:
         return self._giving_back(free)
 
     def awaiting_unpin(self) -> Task:
-        """Wait until this node must free the lock that it has kept, which no other node could take over."""
+        """Wait for the unpin of a lock that this node kept.
+
+        No other node can take it until it is released.
+        """
         name = str(self._kept_name)
 
         def has_ended(stop: Stop) -> bool:
@@ -235,7 +241,7 @@ class WorkLockManager:
         return Task(has_ended, on_result)
 
     def awaiting_polity(self) -> Task:
-        """Wait until there are voters to ask. They may know a lock that this node had before."""
+        """Wait until this node finds its cluster, whose voters may still record a lock that it held."""
 
         def is_found(stop: Stop) -> bool:
             while not stop.wait(RETRY_S):
@@ -254,7 +260,7 @@ class WorkLockManager:
         return reasons.WORK_KILLED if self.has_killed else usual
 
     def _giving_back(self, give_back: Callable[[], str | None]) -> Task:
-        """Stop renewing, and make one attempt. `give_back` returns the name of a lock that stays."""
+        """Stop renewing, and try once to release. `give_back` returns the name of any lock that is kept."""
         lock = lease_of(self.renewals) if self.renewals else None
 
         def attempt(_: Stop) -> str | PolityError | None:
@@ -273,7 +279,7 @@ class WorkLockManager:
 
     def _on_given_back(self, result: str | PolityError | None) -> None:
         self._lacks_polity = isinstance(result, NotFounded)
-        if isinstance(result, NotFounded):  # no reason to wait, because standing by may found the polity
+        if isinstance(result, NotFounded):  # do not wait: a standby may bootstrap the cluster
             result = None
         if isinstance(result, PolityError):
             self._news = str(result)

@@ -1,7 +1,8 @@
-"""Finds out whether this node had a disk mounted while another node worked under the lock.
+"""Detects that this node had a disk mounted while another node was running the service.
 
-That happens to a paused machine, after a wrong `unblock`, and by a `mount` on a standby. No stop waits for
-this, so the disk may be unmounted before the voters answer. They are asked before the lock is given back.
+This can happen when a virtual machine is paused, after a mistaken `unblock`, or when someone mounts the disk
+on a standby. A stop never waits for this check, so the disk may be unmounted before the voters reply. They
+are queried before the work lock is released.
 """
 
 from contextlib import suppress
@@ -21,13 +22,16 @@ from polity_cli.units.supervisor.rules.facts import LeaseFacts
 from polity_cli.wire.fence import Fence
 
 _FENCES = (Fence.WATCHDOG, Fence.MANUAL)
-"""They promise a single mount, but the storage does not enforce it."""
+"""The fences that promise a single mount without the storage enforcing it."""
 _RECENT_S = 30.0
-"""Covers the stop of the layers below a mount, and a query. A needless check is the smaller harm."""
+"""Allows for stopping the layers under a mount, plus a query. A false alarm is better than missed damage."""
 
 
 def suspect_until_s(mounted_s: float, lock: LeaseFacts | None) -> float:
-    """Return until when another node's lease shows a double mount of a disk last seen here at `mounted_s`."""
+    """Return the time until which another node's lease indicates a double mount.
+
+    `mounted_s` is when the disk was last seen mounted on this node.
+    """
     if lock is None:
         return mounted_s + _RECENT_S
     confirmed_s = lock.deadline_s - lock.bounds.grace_s
@@ -35,12 +39,12 @@ def suspect_until_s(mounted_s: float, lock: LeaseFacts | None) -> float:
     if mounted_s < confirmed_s:
         return -inf
     if mounted_s < lapses_s:
-        return lapses_s  # a successor before then shows that this node's clock has stood still
+        return lapses_s  # an earlier successor means that this node's clock was paused
     return mounted_s + _RECENT_S
 
 
 class DoubleMounts:
-    """The methods wait for the voters. `lock` is the one under which the disk was mounted, if any."""
+    """Checks for double mounts by querying the voters. `lock` is the lock that covered the mount, if any."""
 
     def __init__(self, node: NodeParts, reporter: Reporter) -> None:
         self._node = node
@@ -49,7 +53,7 @@ class DoubleMounts:
         self._is_reported = False
 
     def watch(self, lock: LeaseFacts | None, stop: Stop) -> None:
-        """Keep checking during a stop without a valid lock, which a busy mount may block for long."""
+        """Keep checking during a stop without a valid lock, since a busy mount can delay it indefinitely."""
         self._check(lock, stop)
         while not stop.wait(RETRY_S):
             self._check(lock, stop)
@@ -84,7 +88,10 @@ class DoubleMounts:
 
 
 def _other_node_at_work(session: Session, name: str, lock: LeaseFacts | None) -> str | None:
-    """Go by the leases, because the winner of a lock records one only when it starts. Raises PolityError."""
+    """Return another node that has started the service, or None. Raises PolityError.
+
+    This uses the leases, because a node that wins the lock records a lease only when it starts.
+    """
     deadline = Deadline(QUERY_TIMEOUT_S)
     latest = max(session.leases(name, deadline=deadline), key=lambda lease: lease.term)
     if latest.node == session.node:

@@ -1,4 +1,4 @@
-"""Runs the errands that a decision wants, each in a thread, because voters may be slow."""
+"""Runs the background tasks (`errands`) of a decision, each in its own thread because voters may be slow."""
 
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
@@ -11,7 +11,10 @@ from polity_cli.units.supervisor.rules.decision import BackgroundTask
 
 
 class Task(NamedTuple):
-    """`work` should end soon after its stop is set. The loop's thread gives its result to `on_result`."""
+    """A function to run in the background, and a callback that gets its result in the main loop.
+
+    `work` should return soon after its `Stop` is set.
+    """
 
     work: Callable[[Stop], Any]
     on_result: Callable[[Any], None] = lambda _: None
@@ -31,18 +34,18 @@ class BackgroundTasks:
 
     @property
     def busy(self) -> tuple[BackgroundTask, ...]:
-        """Those whose result is not collected yet, even if they are wanted no longer."""
+        """The tasks whose results have not been collected, including tasks that were asked to stop."""
         return tuple(self._started)
 
     def collect(self) -> None:
-        """Take the results of the errands that have ended. Raises what an errand has raised."""
+        """Pass the results of finished tasks to their callbacks. Re-raises a task's exception."""
         for errand, started in list(self._started.items()):
             if started.result.done():
                 del self._started[errand]
                 started.task.on_result(started.result.result())
 
     def keep(self, wanted: Collection[BackgroundTask]) -> None:
-        """Start the wanted errands that are not busy, and ask all others to end."""
+        """Start the wanted tasks that are not running, and ask all others to stop."""
         for errand, started in self._started.items():
             if errand not in wanted and not started.stop.is_set():
                 started.stop.set()

@@ -1,4 +1,4 @@
-"""Checks whether a node without members could start them."""
+"""Checks whether a standby is eligible to start the service."""
 
 from polity_cli.errors import Unfit
 from polity_cli.units.members.addresses import NoInterface
@@ -10,13 +10,16 @@ from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 class EligibilityChecker:
     def __init__(self, node: NodeParts, storage: StorageKeeper) -> None:
         self.timeout_s = 0
-        """Of the fence, as of the latest `check` that has succeeded."""
+        """The fence's timeout, as of the last successful `check`."""
         self._node = node
         self._storage = storage
         self._result: int | EligibilityProblem | None = None
 
     def check(self, *, is_adopting: bool) -> EligibilityProblem | None:
-        """Return what is in the way. No finding stops work that runs, so an adoption needs only the fence."""
+        """Return why this node is not eligible, or None.
+
+        A setup problem never stops a running service, so an adoption checks only the fence.
+        """
         if not (is_adopting and isinstance(self._result, int)):
             self._result = self._probe(only_fence=is_adopting)
         if isinstance(self._result, EligibilityProblem):
@@ -25,12 +28,12 @@ class EligibilityChecker:
         return None
 
     def wake_at_change(self) -> None:
-        """Wake the loop if `check` has a new result, which nothing announces. Any thread may call this."""
+        """Wake the main loop if eligibility has changed, since no event signals that. This is thread-safe."""
         if self._probe(only_fence=False) != self._result:
             self._node.waker.wake()
 
     def _probe(self, *, only_fence: bool) -> int | EligibilityProblem:
-        """Return the time-out of the fence if all is well."""
+        """Return the fence's timeout if the node is eligible, and otherwise the problem."""
         try:
             if not only_fence:
                 self._node.upkeep.check_fit()

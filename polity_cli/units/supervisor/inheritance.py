@@ -1,9 +1,9 @@
-"""What a supervisor hands over to the program that replaces it in the same process.
+"""Defines the state that a supervisor passes to the program that replaces it in the same process.
 
-Nobody renews a lease while Python starts. So the old program first has a quorum confirm a longer lease
-(`prolong`), and voters keep the longer of two leases of one term. It hands over the time at which that lease
-ends. The new program derives its deadline from that time by its own bounds, so a deadline never grows without
-a confirmation.
+No lease is renewed while Python starts. The old program therefore first has a quorum confirm a longer lease
+(`prolong`); voters keep the longer of two leases for the same term. It then passes on the time at which that
+lease expires. The new program derives its deadline from that time using its own bounds, so a deadline is
+never extended without a confirmation.
 """
 
 from math import ceil
@@ -26,7 +26,7 @@ from polity_cli.units.supervisor.rules.decision import Readiness
 
 
 class InheritedLease(NamedTuple):
-    """A role or a work lock. `lease_ends_s` is by `boottime_s`."""
+    """The lease of a role or a work lock. `lease_ends_s` uses `boottime_s`."""
 
     name: str
     tenure: Tenure
@@ -38,9 +38,9 @@ class InheritedLease(NamedTuple):
 
 
 class InheritedRole(NamedTuple):
-    """The role that the old program held. Without a `lock` the members are gone, and must start again.
+    """The role that the old program held. If `lock` is None, the resources were stopped and must restart.
 
-    `work_term` is the term in which the members have started, and `timeout_s` that of the watchdog device.
+    `work_term` is the term in which the resources started. `timeout_s` is the watchdog device's timeout.
     """
 
     node: str
@@ -65,7 +65,7 @@ class InheritedRole(NamedTuple):
 
 
 class HandoverState(NamedTuple):
-    """`was_stopped` says that the node does not stand by, because a person has stopped a member."""
+    """The state that survives a reload. `was_stopped` means that an operator stopped the service here."""
 
     holding: InheritedRole | None = None
     was_stopped: bool = False

@@ -1,4 +1,4 @@
-"""What a supervisor does alike for its role and its work lock."""
+"""Provides the lease helpers that a supervisor uses for both its role and its work lock."""
 
 from polity_cli.run.renewals import Renewals
 from polity_cli.system.clock import boottime_s

@@ -1,14 +1,14 @@
-"""Says what a changed line of `polity service add` costs on the node that holds the role."""
+"""Determines whether a changed definition requires a service restart or a new supervisor on the holder."""
 
 from polity_cli.units.tie import SupervisorCommand
 from polity_cli.wire.fence import Fence
 
 _IDENTITY = ("role", "namespace", "state-dir")
-"""These say which role a supervisor holds, and where its run file is."""
+"""The options that determine which role a supervisor holds, and where its run file is."""
 
 
 def new_identity(old: SupervisorCommand, new: SupervisorCommand) -> str:
-    """Return why a supervisor cannot hand its role over to the new line, or ""."""
+    """Return why the new definition needs a new supervisor rather than a reload, or ""."""
     for name in _IDENTITY:
         if old.value(name) != new.value(name):
             return f"--{name} has changed"
@@ -16,7 +16,7 @@ def new_identity(old: SupervisorCommand, new: SupervisorCommand) -> str:
 
 
 def restart_cause(old: SupervisorCommand, new: SupervisorCommand) -> str:
-    """Return why the members must stop and start again, or "". A further last service just starts."""
+    """Return why the resources must restart, or "". Appending a service to the list needs no restart."""
     if (old.value("fence") or Fence.NONE) != (new.value("fence") or Fence.NONE):
         return "--fence has changed"
     before = old.definition(default_role="")

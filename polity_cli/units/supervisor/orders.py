@@ -1,4 +1,4 @@
-"""What a command on the same node may ask of a supervisor. `control.py` carries these orders."""
+"""Defines the requests that a local command can send to a supervisor. `control.py` transports them."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -7,9 +7,10 @@ from polity_cli.system.stop import Stop
 
 
 class Replace(NamedTuple):
-    """Execute `command` in place of the supervisor. A trial of that command has taken `start_s`.
+    """A request to execute `command` in place of the supervisor.
 
-    `restart_cause` says why the members must restart, if they must. The other fields are of the new line.
+    `start_s` is how long a test run of the command took. `restart_cause` is why the resources must restart,
+    or empty. The other fields come from the new definition.
     """
 
     command: tuple[str, ...]
@@ -21,18 +22,21 @@ class Replace(NamedTuple):
 
 
 class Unmanage:
-    """Give up role and lock, and leave the members running. No other node may have the tie."""
+    """A request to release role and lock but leave the resources running. There must be no standby."""
 
 
 class StepDown:
-    """End the term as after a person's stop, unless the work is pinned. A later pin then comes too late."""
+    """A request to end the term as if an operator had stopped the service.
+
+    It is refused while the service is pinned. A pin that arrives afterwards does not prevent the stop.
+    """
 
 
 AnyOrder = Replace | Unmanage | StepDown
 
 
 class OrderInbox:
-    """Holds one order at a time. `wake` tells the supervisor of it, and must not block."""
+    """Holds one request at a time. `wake` notifies the supervisor, and must not block."""
 
     def __init__(self) -> None:
         self.pending: AnyOrder | None = None
@@ -41,7 +45,7 @@ class OrderInbox:
         self._error = ""
 
     def submit(self, order: AnyOrder) -> str:
-        """Wait for the supervisor, and return why it has failed, or "". A replacement ends this thread."""
+        """Submit a request, and return its error or "". After a successful reload this never returns."""
         finished = self._finished = Stop()
         self.pending = order
         self.wake()

@@ -1,4 +1,4 @@
-"""The states of a supervisor, and the record in which it tells commands on its node what it does."""
+"""Defines the states of a supervisor, and the record through which local commands read its state."""
 
 import json
 from enum import StrEnum
@@ -9,29 +9,29 @@ class Mode(StrEnum):
     """The named states. Commands of other versions read these values, so they must not change."""
 
     UNFIT = "unfit"
-    """No member is here, and the node could not start them."""
+    """No resource is active, and the node is not eligible to start the service."""
     STANDING_BY = "standing_by"
     ADOPTING = "adopting"
-    """The members run without a role, and the node stands for it."""
+    """The resources are running without the role, and the node is requesting it."""
     WITHDRAWING = "withdrawing"
     """The node leaves the role's queue."""
     AWAITING_LOCK = "awaiting_lock"
-    """The node has the role, but earlier work may still be on another node."""
+    """The node holds the role, but the service may still be running on another node."""
     RUNNING = "running"
-    """The node has role and work lock. It starts the members, and judges them."""
+    """The node holds the role and the work lock. It starts and monitors the resources."""
     PINNED = "pinned"
-    """The node has no deadline, and leaves the members to a person."""
+    """The node has no deadline, and leaves starting and stopping to the operator."""
     STOPPING = "stopping"
     BLOCKED = "blocked"
     """A stop has failed so far. The node keeps the work lock, and keeps trying."""
     RELEASING = "releasing"
-    """No member is left to stop. The node gives back what it has."""
+    """All resources have stopped. The node releases the work lock and the role."""
     HANDING_OVER = "handing_over"
-    """The members are gone for a new line, whose program gets the role."""
+    """The resources were stopped for a new definition, and the new program will inherit the role."""
     STOPPED = "stopped"
-    """A person has stopped a member, so the node does not stand by."""
+    """An operator has stopped a unit, so the node is not a standby."""
     LET_GO = "let_go"
-    """The members run on without a role, until `polity service remove` has untied them."""
+    """The resources keep running without the role while `polity service remove` finishes."""
     ENDED = "ended"
 
 
@@ -39,14 +39,14 @@ class Record(NamedTuple):
     mode: Mode | None
     """None if a supervisor of another version is in a state that has no name here."""
     text: str = ""
-    """The line of `systemctl status`. It is for people only."""
+    """The status line in `systemctl status`. Programs should not parse it."""
     seat: int = 1
     is_waiting: bool = False
     """Whether a quorum has given a standby a reason to wait, such as another holder."""
     left: str = ""
-    """What a blocked stop has left."""
+    """What is still active when a stop is blocked."""
     is_unchecked: bool = False
-    """Whether `left` only says that something does not answer."""
+    """Whether `left` only means that a resource's state could not be checked."""
     has_held: bool = False
     """Whether this program has ever run the service. Only commands of earlier versions read this."""
     phase: str = ""

@@ -1,10 +1,10 @@
-"""Executes a supervisor's new command in the same process, and passes its `HandoverState` on.
+"""Executes a supervisor's new command in the same process, and passes the `HandoverState` to it.
 
-systemd sees the same main process, so it keeps the members, and the time of its watchdog runs on. If the new
-program fails or hangs, systemd therefore ends the members within the lease. That is safe, but an outage, so
-the command gets a trial first.
+systemd sees the same main process, so the units keep running and its watchdog timer keeps counting. If the
+new program fails or hangs, systemd stops the units within the lease. That is safe but causes an outage, so
+the new command is tested first.
 
-Later versions must read `FORMAT` 1. They ignore keys that they do not know.
+Later versions must be able to read `FORMAT` 1, and must ignore unknown keys.
 """
 
 import os
@@ -38,10 +38,10 @@ _HELD_BACK = {signal.SIGTERM, signal.SIGINT}
 
 
 class Package(NamedTuple):
-    """All that crosses the `exec`. `addresses` are those of the old line.
+    """Everything that is passed across the `exec`. `addresses` come from the old definition.
 
-    `caller` is the descriptor of the command that waits for the new program. `report` is the old connection
-    to the agent, which keeps the node's report whole until the new program has connected.
+    `caller` is the socket of the command that is waiting for the reload. `report` is the old connection to
+    `polity agent`, which keeps the service in the node's report until the new program has connected.
     """
 
     inheritance: HandoverState

@@ -1,4 +1,4 @@
-"""Wins, renews and gives back the role of a tie."""
+"""Acquires, renews and releases the role of a managed service."""
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -30,12 +30,12 @@ _REASON = "its work is pinned here"
 
 
 class RoleKeeper:
-    """Each method that returns a `Task` prepares one errand."""
+    """Manages the role. Methods that return a `Task` prepare a background task without running it."""
 
     def __init__(self, node: NodeParts, new_run: Callable[[], ServiceRun]) -> None:
         self.renewals: Renewals | None = None
         self.work_term = 0
-        """The term that the members know. Under a pin the role may move on to later terms."""
+        """The term that the units got as POLITY_TERM. While pinned, the role may advance to later terms."""
         self._node = node
         self._new_run = new_run
         self._run: ServiceRun | None = None
@@ -50,7 +50,7 @@ class RoleKeeper:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables of the members and of their checks."""
+        """The environment variables for the units and their health checks."""
         if self.renewals is None:
             return {}
         return {
@@ -61,7 +61,7 @@ class RoleKeeper:
         }
 
     def facts(self) -> OwnRoleFacts:
-        """Take the latest answers, and return what follows from them."""
+        """Process the latest renewals, and return the state of the role."""
         run = self._run
         if run is None:
             return OwnRoleFacts()
@@ -91,7 +91,7 @@ class RoleKeeper:
         self.work_term = work_term or held.tenure.term
 
     def show_work(self) -> None:
-        """Let a lock or a job that a member starts find this role at work, until `close`."""
+        """Mark the role as active until `close`, so that a lock or job started by a unit can detect it."""
         if self._shown_command is None:
             self._shown_command = ExitStack()
             self._shown_command.enter_context(showing_command(self.held.lock.name, self.work_term))
@@ -108,7 +108,7 @@ class RoleKeeper:
         self._stop_limit = None
         self._is_dropped = False
 
-    # Winning
+    # Acquiring the role
 
     def standing(self) -> Task:
         self._run = self._new_run()
@@ -131,7 +131,7 @@ class RoleKeeper:
         return self.renewals is not None and self.renewals.holder.is_pinned
 
     def regaining(self) -> Task:
-        """Take the role back to its pinned work. Standbys of earlier versions take it when its lease ends."""
+        """Reacquire the role of a pinned service. Older standbys take it when its lease expires."""
         assert self.renewals is not None
         assert self.renewals.other_tenure is not None
         return Task(partial(_regain, self.held, self.renewals.other_tenure), self._on_regained)
@@ -143,7 +143,7 @@ class RoleKeeper:
             )
             self.renewals = self.renewals.continued_in(tenure)
 
-    # Giving back
+    # Releasing the role
 
     def extending_stop(self) -> Task:
         self._stop_limit = self._stop_limit or StopLimit(self.held)
@@ -195,7 +195,7 @@ def _restore_pause(held: HeldRole) -> None:
 
 
 def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
-    """Return this node's new tenure, or None after a pause for the next attempt."""
+    """Try to reacquire the role, and return the new tenure. On failure, wait briefly and return None."""
     role = held.job.role
     logger.debug(
         "%s: requesting the role, because term %d moved it away from the pinned service", role, other.term

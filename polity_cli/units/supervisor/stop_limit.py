@@ -1,4 +1,7 @@
-"""Gives the stop of a plain tie more time, while each node that might start next respects the lock."""
+"""Extends the time that a plain service has to stop, as long as every standby respects the work lock.
+
+A plain service (`Definition.is_plain`) may have older standbys that wait only for the role's lease.
+"""
 
 from contextlib import suppress
 
@@ -11,11 +14,11 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
 _QUICK_S = 0.1
-"""Most stops are over in this time, and then need no question."""
+"""Most stops finish within this time, and then need no query."""
 
 
 class StopLimit:
-    """No other node starts before `covered_s`."""
+    """Extends the role's lease during a stop. No other node can start the service before `covered_s`."""
 
     def __init__(self, held: HeldRole) -> None:
         self.covered_s = 0.0
@@ -30,7 +33,7 @@ class StopLimit:
             pause_s = self._held.job.bounds.check_s
 
     def _extend(self, stop: Stop) -> None:
-        """Renew the role's lease before the check, so that a run that comes after the check waits for it."""
+        """Renew the lease before checking the standbys, so that one that appears later has to wait for it."""
         held = self._held
         role = held.job.role
         asked_s = boottime_s()

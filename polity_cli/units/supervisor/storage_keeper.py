@@ -1,4 +1,4 @@
-"""Drives the storage of `--fence disk` in one thread, so that storage that hangs delays no deadline."""
+"""Makes all storage calls for `--fence disk` in one thread, so that hung storage cannot delay a deadline."""
 
 from concurrent.futures import Future
 from contextlib import suppress
@@ -44,7 +44,7 @@ class _StorageResult(NamedTuple):
 
 
 class _StorageGoalPeriod:
-    """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
+    """A period with one storage goal. Results that arrive for an earlier period are ignored."""
 
     def __init__(self, duty: _StorageGoal, *, is_adopted: bool = False) -> None:
         self.duty = duty
@@ -55,7 +55,7 @@ class _StorageGoalPeriod:
 
 
 class StorageKeeper:
-    """Only `finish` waits. With another fence there is no thread, and nothing is ever in the way."""
+    """Controls the storage thread. Only `finish` blocks. With any other fence, this class does nothing."""
 
     def __init__(self, node: NodeParts, custody: WorkLockManager) -> None:
         self._node = node
@@ -65,9 +65,9 @@ class StorageKeeper:
         self._shift = _StorageGoalPeriod(_StorageGoal.LEAVE)
         self._thread: Future[None] | None = None
         self._called_s = inf
-        """When the call began that is under way."""
+        """When the current storage call began."""
         self._unfit: ServiceProblem | None = None
-        """By the latest check as a standby. It outlasts the clearing of the node that it causes."""
+        """The problem from the last standby check. It is kept during the cleanup that it triggers."""
         self._are_members_gone = False
         self._was_adopting = False
 
@@ -78,7 +78,10 @@ class StorageKeeper:
         return not self._is_needed or (self._shift.duty is _StorageGoal.HOLD and self._shift.result.is_done)
 
     def condition(self) -> Condition:
-        """Return what to report. A holder shows its trouble as a flaw, because a pin keeps it at work."""
+        """Return the state to report.
+
+        A holder's failure is added as a warning, since a pin keeps it running.
+        """
         found = self._shift.result.condition
         flaw = _HANGS if self._hangs else found.unfit
         if flaw is None or self._shift.duty is not _StorageGoal.HOLD:
@@ -86,7 +89,7 @@ class StorageKeeper:
         return found._replace(flaws=(*found.flaws, flaw._replace(effect=Effect.DOUBTFUL)))
 
     def trouble(self) -> EligibilityProblem | None:
-        """Return why the node cannot stand by, or cannot go on with its term. Any thread may call this."""
+        """Return why the node cannot be a standby or continue its term. This is thread-safe."""
         shift = self._shift
         holds = shift.duty is _StorageGoal.HOLD
         flaw = shift.result.condition.unfit if holds else self._unfit
@@ -114,7 +117,7 @@ class StorageKeeper:
     # Act
 
     def follow(self, mode: Mode, *, is_adopting: bool) -> None:
-        """Give the thread the duty of this mode. Raises what has ended the thread."""
+        """Set the storage thread's goal for this mode. Re-raises any exception that terminated the thread."""
         if not self._is_needed:
             return
         duty = _StorageGoal.LEAVE if is_adopting else self._duty_in(mode)
@@ -127,7 +130,7 @@ class StorageKeeper:
             self._thread.result()
 
     def finish(self) -> None:
-        """Tell the storage of a shutdown, once the loop has ended without members."""
+        """Prepare the storage for a system shutdown, after the loop has exited with all resources stopped."""
         if self._storage is not None and self._storage.needs_release and systemd.is_shutting_down():
             with suppress(PolityError, OSError):
                 self._storage.prepare_shutdown()
@@ -148,7 +151,7 @@ class StorageKeeper:
             lock = self._custody.renewals.held
             confirm_lock = partial(confirm, lock, shift.over)
             shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
-            # Only a program that has inherited its members begins at work.
+            # If HOLD is the first goal, this program has inherited the storage in a reload.
             shift.result = _StorageResult(is_done=self._thread is None)
         elif duty is _StorageGoal.STAND_BY:
             shift.result = _StorageResult(condition=Condition(unfit=self._unfit))
@@ -219,9 +222,10 @@ class StorageKeeper:
 
 
 def confirm(lock: HeldRole, over: Stop) -> None:
-    """Raise PolityError unless a quorum shows that this node has had the lock without a break.
+    """Raise PolityError unless a quorum confirms that this node has held the lock without interruption.
 
-    A later term of this node is a step of a pin, because the node wins no lock before `over` is set.
+    A later term on this node can only come from a pin or unpin, because the node does not acquire another
+    lock before `over` is set.
     """
     try:
         with lock.session(QUERY_TIMEOUT_S, over) as session:

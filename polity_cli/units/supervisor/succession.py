@@ -1,4 +1,4 @@
-"""A supervisor's part in its own replacement: the order, what it hands over, and what it takes up."""
+"""Handles both sides of a supervisor reload: the old program passes its state on, and the new one resumes."""
 
 from math import inf
 from time import monotonic
@@ -47,7 +47,7 @@ class SupervisorReplacement:
         return self._pending
 
     def _obstacle_to_restart(self, order: AnyOrder) -> str:
-        """Return why the members could not start again under the new line, or ""."""
+        """Return why the resources could not restart with the new definition, or ""."""
         if not isinstance(order, Replace) or not order.restart_cause:
             return ""
         try:
@@ -145,7 +145,10 @@ class SupervisorReplacement:
         )
 
     def _progress_in(self, holding: InheritedRole) -> StartProgress:
-        """Return the old program's marks. A unit that the new line has appended is due."""
+        """Return the old program's start progress.
+
+        Units that the new definition appends still need a start.
+        """
         progress = StartProgress.all_due(self._node.definition.units, monotonic())
         if holding.marks is not None:
             return StartProgress(

@@ -1,4 +1,4 @@
-"""One run of a supervisor: it stands by until it has the role, and later gives that back."""
+"""Adapts `Run` for a supervisor, covering one cycle of waiting for the role, holding it and releasing it."""
 
 from contextlib import suppress
 from logging import INFO, WARNING
@@ -21,7 +21,7 @@ from polity_cli.units.supervisor.node import NodeParts
 
 
 class ServiceRun(Frontend, RunWork):
-    """The frontend and the work of its `Run`."""
+    """Acts as both the `Frontend` and the `RunWork` of a supervisor's `Run`."""
 
     def __init__(self, node: NodeParts, reporter: Reporter, custody: WorkLockManager) -> None:
         super().__init__()
@@ -41,14 +41,17 @@ class ServiceRun(Frontend, RunWork):
                     raise
                 return None
         if held is not None:
-            # Members may outlive this process, so the next run here must not take them for ended.
+            # Units may outlive this process, so the next one must not assume that they have stopped.
             held.note_survivors()
         return held
 
     def check_may_stand(self, session: Session, job: Job) -> None:
-        """Also take up a request at once: after an election in doubt, the node would give the role back."""
+        """Check that this node may request the role, and accept a pending disk pin immediately.
+
+        Otherwise the node would release the role after an election with an unknown outcome.
+        """
         self._custody.check_may_stand(session, job.role)
-        if not session.has_agent:  # such a node gets no request, and each query is slow there
+        if not session.has_agent:  # hook nodes get no disk pins, and their queries are slow
             return
         with suppress(NotFounded):
             role = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
@@ -60,7 +63,7 @@ class ServiceRun(Frontend, RunWork):
             self._custody.pin_on_request(session, seat, given)
 
     def advise(self, text: str) -> None:
-        """Only log it, because `polity service add` takes news for a sign that the node stands by."""
+        """Log the advice without setting `news`, which `polity service add` reads as being a standby."""
         logger.info("%s", text)
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""Sets the timers that a decision wants. It assumes nothing about how an earlier program has left them."""
+"""Sets the timers that a decision requests, without assuming how a previous program left them."""
 
 from contextlib import suppress
 from math import inf
@@ -12,7 +12,7 @@ from polity_cli.units.supervisor.rules.decision import Timers
 from polity_cli.units.supervisor.rules.facts import TimerFacts
 
 _WATCHDOG_LATE_SHARE = 0.05
-"""For this share of the lease, systemd waits for polity to act on a deadline."""
+"""The fraction of the lease for which systemd waits for polity to act on a deadline itself."""
 
 
 class TimerSetter:
@@ -31,12 +31,15 @@ class TimerSetter:
         return TimerFacts(wanted, wanted if are_set else None, is_armed=self._armed is not None)
 
     def set(self, wanted: Timers) -> None:
-        """Set the timers that differ. Raises Unfit or OSError if the work must stop for lack of one."""
+        """Update the timers that changed.
+
+        Raises Unfit or OSError if a failure requires stopping the service.
+        """
         earlier = self._wanted or Timers()
         self._wanted = wanted
         if wanted.systemd_s != self._systemd_s:
             self._set_systemd_watchdog(wanted.systemd_s)
-        # During a stop the earlier times stand, and under a pin an address returns with its link.
+        # During a stop the previous timers still apply. While pinned, an address returns with its link.
         tolerated = () if wanted.is_working and wanted.has_deadline else (Unfit, OSError)
         if wanted.fence_s is not None and wanted.fence_s != earlier.fence_s:
             with suppress(*tolerated):

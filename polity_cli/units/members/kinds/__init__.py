@@ -1,8 +1,9 @@
-"""The kinds of members that are units: a service, a container, a stack, their engine, and a mount.
+"""Implements the kinds of unit that polity manages: services, containers, Compose stacks, Docker and mounts.
 
-To add one, write a file with a subclass of `MemberKind` (`interface.py`) or of the nearest kind, and let
-`registry.py` choose it. It gets the properties that `members.py` and `guards/inspection.py` ask for.
+To add a kind, subclass `MemberKind` (`interface.py`) or the closest existing kind, and select it in
+`registry.py`. It receives the unit properties that `members.py` and `guards/inspection.py` request.
 
-A line names only services and mounts (`unit_named` in `tie.py`). The rules on their order are those of the
-line and of no kind: `Definition` says which services need a mount, and which must outlast one.
+A definition lists only service and mount units (`unit_named` in `tie.py`). Their order does not depend on
+their kind: `Definition` determines which services need a mount, and which must keep running until it is
+unmounted.
 """

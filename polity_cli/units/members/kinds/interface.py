@@ -1,4 +1,4 @@
-"""What polity asks of a kind of member, from `polity service add` to the proof that the member is gone."""
+"""Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping

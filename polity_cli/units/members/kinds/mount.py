@@ -1,4 +1,4 @@
-"""A mount as a member. `members/mounts.py` deals with the kernel."""
+"""Manages a mount unit as a resource. `members/mounts.py` talks to the kernel."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""A service as a member. These rules also serve each follower that is no mount, such as a socket."""
+"""Manages a service unit as a resource. The same rules apply to sockets and other followers except mounts."""
 
 import re
 import signal

@@ -1,4 +1,4 @@
-"""A service that calls Docker Compose, as a member."""
+"""Manages a unit that runs a Docker Compose stack."""
 
 import re
 import shlex

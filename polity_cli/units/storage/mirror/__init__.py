@@ -1,7 +1,11 @@
-"""`--fence disk` on a disk that DRBD mirrors. DRBD copies the blocks, and polity says which half may work.
+"""Implements `--fence disk` for DRBD. DRBD replicates the blocks, and polity decides which node may write.
 
-`rules.py` decides, from what `drbd.py` sees and from the voters' mark (`marks.py`). `storage.py` and
-`keeper.py` follow the rules in the supervisor, and `handler.py` when DRBD asks. `identity.py` and
-`peer.py` find out which disk each node has. `configuration.py` reads DRBD's settings, and `resources.py`
-checks them. `findings.py` describes the state for people, and `nfs.py` silences the kernel's NFS server.
+In this package, a `half` is one node's replica, and the *mark* is the voters' record of which replicas are up
+to date.
+
+`rules.py` makes the decisions from the DRBD state (`drbd.py`) and the mark (`marks.py`). `storage.py` and
+`keeper.py` apply them in the supervisor, and `handler.py` applies them when DRBD calls its fence-peer
+handler. `identity.py` and `peer.py` identify each node's disk. `configuration.py` reads DRBD's settings, and
+`resources.py` validates them. `findings.py` describes the state for operators, and `nfs.py` disconnects the
+kernel's NFS server.
 """

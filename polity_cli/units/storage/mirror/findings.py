@@ -1,4 +1,4 @@
-"""Words the state of a half, for the node's report."""
+"""Describes the state of the local DRBD replica in the node's status report."""
 
 from typing import NamedTuple
 

@@ -1,7 +1,8 @@
-"""Answers DRBD's question whether this half may work without its peer.
+"""Implements DRBD's fence-peer handler, which decides whether this node may write without its peer.
 
-The writes are frozen meanwhile, and a promotion holds DRBD's locks. So the handler runs no program: it gets
-all that it needs from a note of the supervisor, which also outlasts that process.
+While it runs, writes are suspended and a promotion holds DRBD's locks. The handler therefore runs no other
+program. It reads what it needs from a file (`Note`) that the supervisor writes, and that remains if the
+supervisor exits.
 """
 
 import json
@@ -26,7 +27,7 @@ FOLDER = "/run/polity-mirror"
 _FIRST_RETRY_S = 0.1
 """Clients wait meanwhile."""
 _LONGEST_RETRY_S = 1.0
-"""Hooks bear one query a second."""
+"""Keeps the retries within what hook voters can handle, which is about one query per second."""
 
 
 class Note(NamedTuple):

@@ -1,4 +1,7 @@
-"""Keeps one half of a mirror up and connected, and the mark true. One thread of the supervisor calls this."""
+"""Keeps the local DRBD replica up and connected, and updates the voters' record of the current replicas.
+
+Only the supervisor's storage thread calls this module.
+"""
 
 from contextlib import suppress
 from math import inf

@@ -1,9 +1,10 @@
-"""Keeps the mark of a mirror in a reserved role, which is named after DRBD's resource.
+"""Stores a mirror's *mark*, the record of which replicas are up to date, in a reserved role.
 
-- Its name has the prefix of work locks, so no version lets a user list, recall or forget it.
-- Its holder is a copy, and no node: a drain leaves it alone, and a new disk does not inherit it.
-- It never becomes vacant, because only a transfer can demand a term.
-- Its claim has a prefix. A rescue replaces that claim, and so makes the mark unknown.
+- The role is named after the DRBD resource, with the prefix of work locks, so no version lets a user list,
+  recall or forget it.
+- Its holder identifies a disk rather than a node, so a drain ignores it and a new disk does not inherit it.
+- It never becomes vacant, because only a transfer can be made conditional on a term.
+- Its claim has a known prefix. `polity voters rescue` replaces the claim, which makes the mark unknown.
 """
 
 from itertools import takewhile

@@ -1,6 +1,7 @@
-"""Keeps the kernel's NFS server from confirming writes that the mirror will discard.
+"""Prevents the kernel's NFS server from acknowledging writes that DRBD will discard.
 
-It has no process to kill, and also answers on the node's own addresses.
+The server has no process to kill. Removing the virtual IP is not enough either, because it also listens on
+the node's own addresses.
 """
 
 from polity_cli.errors import Unfit

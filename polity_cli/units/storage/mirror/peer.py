@@ -1,4 +1,4 @@
-"""Checks that the peer still has the disk that the mark names, before this node discards any data."""
+"""Checks that the peer still has the disk recorded as up to date, before this node discards any data."""
 
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session

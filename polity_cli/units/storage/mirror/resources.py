@@ -1,4 +1,4 @@
-"""Finds the resource below the mounts of a tie, and checks its settings, in the files and in the kernel."""
+"""Finds the DRBD resource under a service's mounts, and checks its settings in the files and the kernel."""
 
 import os
 import re

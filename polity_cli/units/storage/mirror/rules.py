@@ -1,10 +1,12 @@
-"""The rules that keep a stale copy from starting. They are pure, and tests/mirror/model.py searches them.
+"""Defines the rules that prevent a service from starting on a stale DRBD replica.
 
-The voters keep a *mark* for each mirror, which says that both copies are current, or names the only one that
-is. DRBD freezes the writes of a primary that loses its peer, until that half has won the mark.
+The rules are pure, and tests/mirror/model.py model-checks them. For each mirror the voters store a *mark*,
+which records either that both replicas are up to date, or which one is. When a primary loses its peer, DRBD
+suspends its writes until the mark names that replica.
 
-Each change takes three steps: read the mark, *then* observe DRBD, and write only if the mark still has the
-term that was read. Each write begins a new term, even with the same value, and so voids all writes in flight.
+Each change has three steps: read the mark, *then* observe DRBD, and write only if the mark still has the term
+that was read. Every write begins a new term, even if the value is unchanged, which invalidates all other
+writes to the mark that are in flight.
 """
 
 from enum import Enum, StrEnum, auto

@@ -1,4 +1,4 @@
-"""A disk that DRBD mirrors between two nodes, as the storage of a tie."""
+"""Implements the `Storage` interface for a disk that DRBD replicates between two nodes."""
 
 import errno
 import os

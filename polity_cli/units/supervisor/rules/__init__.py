@@ -1,14 +1,16 @@
-"""What a supervisor does next. These rules are pure: no clock, chance, input or output.
+"""Decides what a supervisor does next. The rules are pure: they use no clock, randomness or I/O.
 
-`decide.py` turns a `RuleState` and the `Facts` into a `Decision`, with one function for each mode: in
-`idle.py` before a term, in `working.py` during one, and in `ending.py` after one.
-They keep the work on one node:
+`decide.py` turns a `RuleState` and the `Facts` into a `Decision`, using one function per mode. These are in
+`idle.py` (before a term), `working.py` (during a term) and `ending.py` (after a term).
 
-1. No member is here, and the role is won. Win the work lock, and check the role again.
-2. Arm the fence or take the storage, and set systemd's watchdog. Only then allow the first unit to start.
-3. When the role or the lock is lost, or a member fails: stop the members in reverse order.
-4. Check that each member is gone. Until then keep the lock, and keep trying.
-5. Disarm, which needs no quorum. Then give back the lock, and the role.
+This sequence prevents split brain:
 
-So while a quorum confirms the lock, a stop may take as long as it needs, and resets nothing if it fails.
+1. With no resource active, acquire the role. Then acquire the work lock, and check the role again.
+2. Arm the fence or acquire the storage, and set systemd's watchdog. Only then let the first unit start.
+3. If the role or the lock is lost, or a resource fails, stop the resources in reverse order.
+4. Verify that every resource has stopped. Until then, keep the lock and keep trying.
+5. Disarm the fence, which needs no quorum. Then release the lock, and finally the role.
+
+As long as a quorum confirms the lock, a slow stop is therefore safe, and a failed stop does not reset the
+machine.
 """

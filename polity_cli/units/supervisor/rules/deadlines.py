@@ -1,4 +1,4 @@
-"""The timers that follow from role and work lock: systemd's watchdog, the fence, and the addresses."""
+"""Derives systemd's watchdog, the fence deadline and the virtual IP lifetimes from the two leases."""
 
 from math import inf
 
@@ -6,7 +6,7 @@ from polity_cli.units.supervisor.rules.decision import Timers
 from polity_cli.units.supervisor.rules.facts import LeaseFacts
 
 _PINNED_LIFETIME_S = 600.0
-"""An address outlasts any replacement of the supervisor, and still does not look like a fixed address."""
+"""Long enough for a virtual IP to survive any reload, but finite so that it does not look static."""
 
 
 def at_work(role: LeaseFacts, lock: LeaseFacts) -> Timers:
@@ -30,6 +30,6 @@ def during_stop(lock: LeaseFacts | None, kill_at_s: float, now_s: float) -> Time
 
 
 def next_renewal_s(lock: LeaseFacts, now_s: float) -> float:
-    """Return when to renew the addresses under a pin, where no confirmation says so."""
+    """Return when to renew the virtual IPs while pinned, when no lease confirmation triggers a renewal."""
     period_s = min(lock.bounds.beat_s, _PINNED_LIFETIME_S / 2)
     return (now_s // period_s + 1) * period_s

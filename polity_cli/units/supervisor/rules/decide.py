@@ -1,4 +1,4 @@
-"""Finds the next decision, by the function of the supervisor's mode."""
+"""Computes the next decision by calling the rule for the supervisor's current mode."""
 
 from collections.abc import Callable
 from logging import DEBUG

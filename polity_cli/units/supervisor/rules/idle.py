@@ -1,4 +1,7 @@
-"""The modes before a term. A node stands by only while no member is on it, and it is fit to run them."""
+"""Defines the rules for the modes before a term.
+
+A node is a standby only while none of the service's resources is active on it, and it is able to run them.
+"""
 
 from logging import INFO, WARNING
 
@@ -21,7 +24,7 @@ from polity_cli.wire.report import Phase
 
 
 def after_start_by_person(state: RuleState, facts: Facts) -> RuleState:
-    """Forget a person's stop once anything has tried to start a service."""
+    """Forget an operator's stop once anything has tried to start one of the services."""
     patrol = facts.members.patrol
     if patrol is not None and 0 < state.stopped_s < patrol.tried_s:
         return state._replace(stopped_s=0.0)

@@ -1,4 +1,4 @@
-"""When a supervisor carries out an order, and when it refuses one. No order waits for long in any mode."""
+"""Decides when a supervisor carries out or refuses a request. No mode keeps a request waiting for long."""
 
 from polity_cli.run.job import Bounds
 from polity_cli.units.supervisor.orders import Replace, StepDown
@@ -7,15 +7,15 @@ from polity_cli.units.supervisor.rules.decision import RETRY_S, BackgroundTask, 
 from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 
 PATIENCE_S = 15.0
-"""Enough for an ordinary stop or take-over, and for two queries that time out."""
+"""How long a request may wait: enough for a normal stop or failover, and for two queries that time out."""
 _SHORTEST_GAP_S = 6.0
-"""Python starts within a second. But if the node dies just now, the take-over waits for this time too."""
+"""The minimum time reserved for a reload. Python needs about a second; a crash now delays failover too."""
 _SLOWER = 4
-"""The new program may start this much slower than in its trial, as during an upgrade of many packages."""
+"""How many times slower than in its test run the new program may start, as during a large upgrade."""
 
 
 def answered_in_time(decision: Decision, facts: Facts) -> Decision:
-    """Refuse an order that no mode has taken up in time. A stop for the order itself may take longer."""
+    """Refuse a request that no mode has handled in time. A stop caused by the request may take longer."""
     is_taken_up = decision.replaces or decision.answer is not None or decision.state.stopping.is_for_order
     if facts.pending is None or is_taken_up:
         return decision
@@ -27,7 +27,7 @@ def answered_in_time(decision: Decision, facts: Facts) -> Decision:
 
 
 def without_work(decision: Decision, facts: Facts) -> Decision:
-    """Carry out a pending order on a node that has no member, and perhaps the role."""
+    """Handle a pending request on a node with no active resources, which may still hold the role."""
     if facts.pending is None:
         return decision
     if not isinstance(facts.pending.order, Replace):
@@ -54,7 +54,7 @@ def replacing(decision: Decision, facts: Facts, *leases: LeaseFacts) -> Decision
 
 
 def loses_seat(facts: Facts) -> bool:
-    """Return whether a pending new line has no room for the seat that this node holds."""
+    """Return whether a pending definition lowers --max below the seat that this node holds."""
     if facts.pending is None or facts.role.lease is None:
         return False
     order = facts.pending.order
@@ -67,6 +67,9 @@ def has_time_for(order: Replace, lease: LeaseFacts, now_s: float) -> bool:
 
 
 def needed_s(order: Replace, bounds: Bounds) -> float:
-    """Return how far away the deadline must be. A longer lease keeps more of itself for a stop."""
+    """Return how much time a reload needs before the deadline.
+
+    A longer new lease reserves more time for stopping, which moves the new program's deadline earlier.
+    """
     growth_s = max(0, order.lease_s - bounds.given_lease_s)
     return max(_SHORTEST_GAP_S, _SLOWER * order.start_s) + growth_s / 2
