@@ -12,7 +12,7 @@ from tests.hosts.machine import Site, obstacle
 from tests.hosts.package import run
 from tests.support.needs import demand
 
-Sites = Callable[[], Site]
+Sites = Callable[..., Site]
 _LOG_LINES = 60
 _SITES: list[Site] = []
 """The sites of the current module. The report of a failed test includes the output of their units."""
@@ -24,8 +24,8 @@ def new_site() -> Iterator[Sites]:
     demand(obstacle())
     with ExitStack() as stack:
 
-        def make() -> Site:
-            made = stack.enter_context(Site(3))
+        def make(**options) -> Site:
+            made = stack.enter_context(Site(3, **options))
             _SITES.append(made)
             return made
 

@@ -41,6 +41,8 @@ from tests.netns.namespace import ENV, Namespace
 
 ROOT = Path(__file__).parents[2]
 SAMPLES = ROOT / "docs" / "samples"
+SHARED_DISK = "/mnt"
+"""Where the hosts of a `Site` with `has_shared_disk` see the same small file system."""
 _SYSTEMD = "/lib/systemd/systemd"
 _UNITS = "/usr/local/lib/systemd/system"
 _UNIT_PATH = f"/etc/systemd/system:{_UNITS}"
@@ -61,6 +63,7 @@ exec "$@"
 # A host's disk outlives the host in the mount namespace of this process. Each boot starts from a copy of that
 # namespace.
 _DISK = 'mount -t tmpfs tmpfs "$1" && : >"$1/blank" && exec sleep infinity'
+_SHARED_DISK = 'mount -t tmpfs -o size=32M shared "$1" && : >"$1/ready" && exec sleep infinity'
 
 _INSIDE = r"""
 set -e
@@ -206,8 +209,15 @@ class Host:
     """A host whose disk lasts until `children` is closed. Its `Site` switches it on and off."""
 
     def __init__(
-        self, number: int, folder: Path, shared: Path, children: Children, tree: Path | None
+        self,
+        number: int,
+        folder: Path,
+        shared: Path,
+        children: Children,
+        tree: Path | None,
+        enter: Sequence[str] = (),
     ) -> None:
+        """`enter` is a command prefix that selects the mount namespace from which the host's is copied."""
         self.number = number
         self.name = f"db{number}"
         self.address = f"10.0.0.{number}"
@@ -221,7 +231,7 @@ class Host:
         self._disk_path = disk
         self._words = [disk, self.name, sys.prefix, shared, _UNITS, _TARGETS, tree, SAMPLES.parent]
         with self._log.open("w") as log:
-            keep = ["unshare", "--mount", "/bin/sh", "-c", _DISK, "disk", str(disk)]
+            keep = [*enter, "unshare", "--mount", "/bin/sh", "-c", _DISK, "disk", str(disk)]
             self._disk = children.spawn(keep, env=ENV, stdout=log, stderr=log)
         blank = Path(f"/proc/{self._disk.pid}/root{disk}/blank")
         wait_for(blank.exists, _START_S, f"the disk of {self.name}", seen=self._log.read_text)
@@ -320,10 +330,14 @@ class Host:
             return Path(f"/proc/{self.pid}/root{path}").read_text(errors="replace")
         return ""
 
+    def var_folder(self) -> Path:
+        """The files that the host has written to /var, readable also below a mount and while it is off."""
+        return Path(f"/proc/{self._disk.pid}/root{self._disk_path}/var/new")
+
     def erase_state(self) -> None:
         """Empties polity's state directory, while the host is off."""
         assert not self.is_on, f"{self.name} is on"
-        for path in Path(f"/proc/{self._disk.pid}/root{self._disk_path}/var/new/lib/polity").glob("polity@*"):
+        for path in self.var_folder().glob("lib/polity/polity@*"):
             if not path.is_dir():
                 path.unlink()
 
@@ -370,10 +384,12 @@ class Site:
     """Hosts db1, db2, ... on one network, with addresses from 10.0.0.1. A context manager.
 
     All hosts and this machine share the folder `shared`, which is /run/shared on the hosts. `switch` is
-    the network namespace of the bridge between the hosts.
+    the network namespace of the bridge between the hosts. With `has_shared_disk`, this machine sees the
+    hosts' `SHARED_DISK` at `shared_disk`.
     """
 
-    def __init__(self, size: int, *, tree: Path | None = None) -> None:
+    def __init__(self, size: int, *, tree: Path | None = None, has_shared_disk: bool = False) -> None:
+        self._has_shared_disk = has_shared_disk
         self.hosts: list[Host] = []
         self._tree = tree
         self._size = size
@@ -438,6 +454,14 @@ class Site:
         space.ip("link set lo up", f"addr add 10.0.0.{number}/24 dev eth0", "link set eth0 up")
         return space
 
+    def _mount_shared_disk(self, children: Children) -> list[str]:
+        """Mounts the disk in a new namespace, and returns the command prefix that enters it."""
+        words = ["unshare", "--mount", "/bin/sh", "-c", _SHARED_DISK, "disk", SHARED_DISK]
+        keeper = children.spawn(words, env=ENV, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.shared_disk = Path(f"/proc/{keeper.pid}/root{SHARED_DISK}")
+        wait_for((self.shared_disk / "ready").exists, _START_S, "the shared disk")
+        return ["nsenter", f"--mount=/proc/{keeper.pid}/ns/mnt", "--"]
+
     def _start(self) -> None:
         folder = Path(tempfile.gettempdir()) / f"polity-site-{secrets.token_hex(8)}"
         self._children = Children(cleanup=folder)
@@ -446,8 +470,9 @@ class Site:
         self.shared.mkdir()
         self.switch = Namespace(self._children)
         self.switch.ip("link add br0 type bridge", "link set br0 up")
+        enter = self._mount_shared_disk(self._children) if self._has_shared_disk else []
         for number in range(1, self._size + 1):
-            self.hosts.append(Host(number, folder, self.shared, self._children, self._tree))
+            self.hosts.append(Host(number, folder, self.shared, self._children, self._tree, enter))
             self.hosts[-1].boot(self._connect(number))
         for host in self.hosts:
             host.wait_until_up()

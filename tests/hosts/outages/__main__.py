@@ -27,7 +27,8 @@ def main() -> int:
     name = args.replay.name if args.replay else f"seed {args.seed}"
     print(name, flush=True)
     start_s = time.monotonic()
-    with Site(len(NODES)) as site, closing(Stage(site)) as stage, Lookout(site) as lookout:
+    site = Site(len(NODES), has_shared_disk=True)
+    with site, closing(Stage(site)) as stage, Lookout(site) as lookout:
         trial = Trial(stage, lookout, args.record)
         try:
             if args.replay:
@@ -37,7 +38,8 @@ def main() -> int:
         except Finding as finding:
             print(f"{trial.evidence()}\n{name}: after {trial.steps} steps, FOUND {finding}")
             return 1
-    print(f"{name}: {trial.steps} steps in {time.monotonic() - start_s:.0f} s, nothing found")
+    seconds = time.monotonic() - start_s
+    print(f"{name}: {trial.steps} steps and {lookout.writes.count} writes in {seconds:.0f} s, nothing found")
     return 0
 
 

@@ -4,6 +4,7 @@ from tests.hosts.outages.steps import Action, Result
 from tests.hosts.outages.view import COLD, POOL, ROLES, SECOND_SEAT, Line, View
 
 OUTAGES = ("cut", "cut unseen", "pull plug", "shut down", "reboot", "reset")
+_PLANNED = ("stop", "restart", "start job", "shut down", "reboot", "shut down site")
 _MOVES = ("drain", "rebalance", "transfer")
 
 
@@ -51,8 +52,14 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
             return is_named and can_move and action.target != node
         case "drain":
             return can_move and action.target == node
-        case "job run":
+        case "job run" | "start job":
             return is_here and action.role == COLD and role == "db"
+        case "finish job":  # the role moves if the server is still stopped
+            return is_here and role == "db" and not machine.runs(role)
+        case "fill disk":
+            return is_named and machine.has_health_check(role)
+        case "shut down site":
+            return True
         case "rebalance":
             return can_move
         case "unpin":  # it may return to a pause, or find that the members run out of their order
@@ -61,13 +68,20 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
             )
         case "reconnect" | "boot":
             return role in before.unheard
-        case "stop" | "restart" | "crash" | "kill supervisor":
+        case "stop" | "restart" | "crash" | "hang" | "kill supervisor":
             return is_here and is_named
         case "cut" | "cut unseen" | "kill agent":
             return can_move and (is_here or is_quorum_at_stake)
         case "pull plug" | "shut down" | "reboot" | "reset" | "destroy":
             return is_here or (can_move and is_quorum_at_stake)
     return False
+
+
+def is_planned(action: Action, before: View) -> bool:
+    """Whether the servers that this action stops must get the time to save their data."""
+    if not before.can_spare_a_voter:
+        return False
+    return action.is_polity or action.verb in _PLANNED
 
 
 def _stopped_by_add(action: Action, before: View) -> set[str]:

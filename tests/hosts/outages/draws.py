@@ -6,9 +6,11 @@ and unblocks no node that still works.
 """
 
 import random
+from collections.abc import Sequence
 
 from tests.hosts.outages.contracts import OUTAGES
 from tests.hosts.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
+from tests.hosts.outages.units import PROGRAM, health_check, main_unit
 from tests.hosts.outages.view import (
     ADDRESSES,
     COLD,
@@ -27,6 +29,8 @@ from tests.hosts.outages.view import (
 
 _KILL_AND_AWAIT = """unit={unit}; pid() {{ systemctl show -P MainPID "$unit"; }}; old=$(pid)
 [ "$old" -gt 0 ] && kill -9 "$old" && while [ $(pid) = "$old" -o $(pid) = 0 ]; do sleep 0.3; done"""
+_FAILOVER_LIMIT_S = 110
+"""Enough for the failed health checks, and the minute that a failed service gets to stop."""
 
 
 class Impossible(Exception):
@@ -70,7 +74,9 @@ def _may_overlap(first: Action, second: Action) -> bool:
         return first.node != second.node
     if "--no-vote" in words and verbs.intersection(["voters remove", *OUTAGES]):
         return False
-    if "drop http" in verbs:
+    if COLD in words and verbs & {"start", "restart"}:  # a deliberate start overrides the backup
+        return False
+    if verbs & {"drop http", "shut down site", "hang"}:
         return False
     if "service add" in verbs and "--keep-running" in words:
         return False
@@ -98,8 +104,30 @@ def supervisor_of(role: str) -> str:
     return f"$(cd /etc/systemd/system; grep -l role={role} polity-service@*.service)"
 
 
+def kill_supervisor(node: str, role: str) -> Action:
+    return shell("kill supervisor", node, _KILL_AND_AWAIT.format(unit=supervisor_of(role)), role=role)
+
+
+def start_dependent(node: str) -> Action:
+    """Start the unit that pulls in the database with Wants=."""
+    return Action("start", node, ("systemctl", "start", "app.service"), "db", "db.service")
+
+
+def wait_for_exit(unit: str, *, after: str) -> str:
+    """Return a script that causes a failure, and waits a limited time for the unit's process to exit."""
+    wait = f"timeout {_FAILOVER_LIMIT_S} tail --pid=$pid -f /dev/null"
+    return f"pid=$(systemctl show -P MainPID {unit}); {after}; {wait}"
+
+
+def job_add(node: str, role: str, options: Sequence[str], arguments: Sequence[str] = ()) -> Action:
+    service = ["--with=db"] if role in JOBS_WITH_DB else []
+    return polity("job add", node, role, *options, *service, "--", PROGRAM, role, *arguments, role=role)
+
+
 def first_line(rng: random.Random, role: str) -> Line:
     line = Line(rng.choice(UNITS[role])).having("--lease", 10)
+    if rng.random() < 0.5:
+        line = line.having("--health-cmd", health_check(role))
     if role == POOL:
         return line.having("--max", 2)
     if role == "db":
@@ -164,7 +192,10 @@ class Draw:
             self._voters_add: 0.5 if len(view.voters) == len(NODES) else 20,
             self._systemctl: 7,
             self._start_untied: 8,
+            self._start_dependent: 2,
             self._crash: 2,
+            self._hang: 2,
+            self._shut_down_site: 2,
             self._kill_polity: 1.5,
             self._break_or_repair: 10 if any(machine.broken for machine in view.machines.values()) else 0.7,
             self._outage: 3.5,
@@ -251,7 +282,7 @@ class Draw:
             line.having("--lease", self._one([10, 12])),
             line.having("--prefer", self._one(NODES)),
             line.having("--fence", self._one(["manual", "watchdog", "none"])),
-            line.having("--health-cmd", *([] if line.values("--health-cmd") else ["true"])),
+            line.having("--health-cmd", *([] if line.values("--health-cmd") else [health_check(role)])),
             line.having("--restarts", self._one([1, 3])),
         ]
         return self._add(node, role, self._one(new for new in changes if new != line))
@@ -379,13 +410,11 @@ class Draw:
 
     def _run(self) -> Action:
         node = self._node()
-        words = LOCK, "--lease=10", self._timeout(node), "--", "/usr/local/bin/work", LOCK
+        words = LOCK, "--lease=10", self._timeout(node), "--", PROGRAM, LOCK
         return polity("run", node, *words, role=LOCK)
 
     def _add_job(self, node: str, role: str, schedule: str, *words: str) -> Action:
-        service = ["--with=db"] if role in JOBS_WITH_DB else []
-        options = f"--at={schedule}", "--lease=10", *service, self._timeout(node)
-        return polity("job add", node, role, *options, "--", "/usr/local/bin/work", role, *words, role=role)
+        return job_add(node, role, [f"--at={schedule}", "--lease=10", self._timeout(node)], words)
 
     def _job_remove(self) -> Action:
         role = self._role(JOBS)
@@ -461,11 +490,37 @@ class Draw:
         unit = self._one(sorted(self._view.machines[node].work(role).intersection(SERVICES)))
         return Action("crash", node, ("systemctl", "kill", "--signal=KILL", unit), role, unit)
 
+    def _start_dependent(self) -> Action:
+        return start_dependent(self._one(node for node in self._view.having("db") if node in self._view.on))
+
+    def _hang(self) -> Action:
+        """Make a server fail its health checks while its process keeps running."""
+        view = self._view
+        candidates = []
+        for role in ROLES:
+            if (
+                main_unit(role)
+                and role not in (*view.marked("pinned"), *view.unheard)
+                and not view.may_fail(role)
+            ):
+                nodes = [node for node in view.connected if view.machines[node].runs(role)]
+                candidates += [(node, role) for node in nodes if view.machines[node].has_health_check(role)]
+        node, role = self._one(candidates)
+        unit = main_unit(role)
+        script = wait_for_exit(unit, after=f"systemctl kill --signal=USR1 {unit}")
+        return shell("hang", node, script, role=role, target=unit)
+
+    def _shut_down_site(self) -> Action:
+        if not self._view.can_spare_a_voter:
+            raise Impossible
+        delays_s = self._rng.choices([0, 0, 1, 3, 6], k=len(NODES))
+        return Action("shut down site", NODES[0], target=" ".join(map(str, delays_s)))
+
     def _kill_polity(self) -> Action:
         node, role, _ = self._tie()
         if self._chance(0.3):
             return shell("kill agent", node, _KILL_AND_AWAIT.format(unit="polity"))
-        return shell("kill supervisor", node, _KILL_AND_AWAIT.format(unit=supervisor_of(role)), role=role)
+        return kill_supervisor(node, role)
 
     def _break_or_repair(self) -> Action:
         for node in self._view.on:

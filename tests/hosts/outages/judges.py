@@ -8,17 +8,28 @@ O5  The work comes to rest, and `polity status` then says what the machines do.
 O6  After all faults have ended, the hints bring all work back.
 O7  No command and no unit prints a traceback.
 O8  Once faults end, each service that has an eligible node returns before the operator follows any hint.
+O9  A server that fails its health checks is gone in bounded time, and status reports a full disk.
+
+`writes.py` has the claims about data.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator
 
-from tests.hosts.outages.contracts import is_refusal, may_change, may_end_halfway, may_stop, setting_of
+from tests.hosts.outages.contracts import (
+    is_planned,
+    is_refusal,
+    may_change,
+    may_end_halfway,
+    may_stop,
+    setting_of,
+)
 from tests.hosts.outages.promises import keeps_promise
 from tests.hosts.outages.steps import TIMEOUT_S, Action, Result
-from tests.hosts.outages.view import COLD, ELECTED, JOBS, POOL, ROLES, SECOND_SEAT, View
+from tests.hosts.outages.view import COLD, ELECTED, JOBS, MOUNT, POOL, ROLES, SECOND_SEAT, View
 
 _EXIT_CODES = (0, 2, 3, 4, 5, 6, 7, 8)
+_SAVING_SERVERS = ("db.service", "web.service", "pool.service")
 _OF_A_STOPPED_JOB = (122, 123, 130, 143)
 
 
@@ -42,6 +53,22 @@ def judge_step(results: list[Result], before: View, after: View) -> Iterator[str
     yield from _broken_promises(effective, before, after)
     yield from _unasked_changes(effective, before, after)
     yield from _wrong_drop_ins(after)
+    for result in results:
+        if result.action.verb in ("hang", "fill disk") and result.exit_code != 0:
+            yield f"O9: {result.action.target} is unhealthy on {result.action.node}, but keeps running"
+
+
+def planned_stops(results: list[Result], before: View, after: View) -> Iterator[tuple[str, str]]:
+    """Yield the node and the name of each server that must have saved its data during a step."""
+    if not all(is_planned(result.action, before) for result in results):
+        return
+    for node, machine in before.machines.items():
+        for role in machine.ties:
+            if before.may_fail(role):
+                continue
+            for unit in machine.work(role).intersection(_SAVING_SERVERS):
+                if machine.running[unit] != after.machines[node].running.get(unit):
+                    yield node, unit.removesuffix(".service")
 
 
 def _may_have_acted(result: Result, before: View, after: View) -> bool:
@@ -153,6 +180,9 @@ def unrest(view: View) -> Iterator[str]:
     if view.undissolved:
         return  # each of two polities has its own status
     yield from work_without_quorum(view)
+    for node, machine in view.machines.items():
+        for unit in machine.in_transition:
+            yield f"O5: {unit} is still starting or stopping on {node}"
     if len(view.working(POOL)) > view.seats(POOL):
         yield f"O1: {POOL} is on {view.working(POOL)}, with one seat"
     if not view.has_quorum:
@@ -169,6 +199,10 @@ def unrest(view: View) -> Iterator[str]:
     has_process = any(view.machines[node].runs_cold_backup for node in view.connected)
     if (has_process or view.row(COLD).get("state") == "running") and view.runs("db"):
         yield "O5: the cold backup does not end"
+    errors = [problem for problem in view.problems if problem["level"] == "error"]
+    uses_disk = any(MOUNT in machine.work("db") for machine in view.machines.values())
+    if view.is_disk_full and uses_disk and not any(error["role"] == "db" for error in errors):
+        yield "O9: the disk of db is full, but status reports no error"
     if missing := set(view.connected) - reporting:
         yield f"O5: status has no report of {sorted(missing)}"
     for role in ROLES:
@@ -212,6 +246,8 @@ def _service_differs(view: View, role: str) -> str:
     if view.runs(role):
         return "but it runs"
     if (is_pinned and row["is_stopped"]) or view.may_fail(role):
+        return ""
+    if role == "db" and any(view.machines[node].runs_long_backup for node in holders):
         return ""
     if view.exit_code == 0 or state == "starting":
         return "and nothing starts"

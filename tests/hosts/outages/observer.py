@@ -7,9 +7,20 @@ from glob import glob
 from itertools import chain
 from pathlib import Path
 
-from tests.hosts.machine import Host, Site
+from tests.hosts.machine import SHARED_DISK, Host, Site
 from tests.hosts.outages import judges
-from tests.hosts.outages.view import ADDRESSES, COLD, JOBS, MOUNT, SERVICES, Internals, Line, Machine
+from tests.hosts.outages.view import (
+    ADDRESSES,
+    COLD,
+    JOBS,
+    MOUNT,
+    SERVICES,
+    Internals,
+    Line,
+    Machine,
+)
+from tests.hosts.outages.workload import LONG_JOB_FLAG, SHARED
+from tests.hosts.outages.writes import Write, WriteChecker
 
 _LOOK_S = 0.1
 """Each service needs three times as long to stop, so a start that does not wait for that is seen."""
@@ -30,7 +41,7 @@ def running_on(host: Host) -> dict[str, int]:
         return running
     for unit in SERVICES:
         for pid in read(f"{host.cgroup}/system.slice/{unit}/cgroup.procs").split():
-            if read(f"/proc/{pid}/cmdline") == "sleep\0infinity\0":
+            if "\0serve\0" in read(f"/proc/{pid}/cmdline"):
                 running[unit] = int(pid)
     for mount in read(f"/proc/{host.pid}/mountinfo").splitlines():
         if " /var/data " in mount:
@@ -49,15 +60,23 @@ def machine_of(host: Host) -> Machine:
     jobs = {role: _command_of(units / f"polity-job@{role}.service") for role in JOBS}
     folders = units, root / "usr/local/lib/systemd/system"
     drop_ins = chain(*(folder.glob("*.d/zz-polity.conf") for folder in folders))
+    running = running_on(host)
+    servers = running.keys() & SERVICES
+    runs_cold_backup = bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True))
     return Machine(
-        running=running_on(host),
+        running=running,
         ties={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
         jobs={role: command for role, command in jobs.items() if command},
         guarded=frozenset(path.parent.stem for path in drop_ins),
         broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
         job_runs=tuple(read(root / "var/job-runs").split()),
         options=_options_of(root),
-        runs_cold_backup=bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True)),
+        runs_cold_backup=runs_cold_backup,
+        runs_long_backup=runs_cold_backup and Path(f"{root}{LONG_JOB_FLAG}").exists(),
+        in_transition=frozenset(
+            unit for unit in servers if read(f"/proc/{running[unit]}/comm") != "serving\n"
+        ),
+        is_disk_full=Path(f"{root}{SHARED_DISK}/ballast").exists(),
     )
 
 
@@ -99,10 +118,12 @@ def _command_of(unit_file: Path) -> str:
 
 
 class Lookout:
-    """Watches for work on two nodes, also while a command runs. A context manager."""
+    """Watches for work on two nodes, also while a command runs, and checks all writes. A context manager."""
 
     def __init__(self, site: Site) -> None:
+        self.writes = WriteChecker()
         self._site = site
+        self._offsets: dict[Path, int] = {}
         self._findings: set[str] = set()
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._watch)
@@ -117,8 +138,30 @@ class Lookout:
 
     def findings(self) -> list[str]:
         assert self._thread.is_alive()
+        self._findings.update(self._check_new_writes())
         jobs = read(self._site.shared / "overlaps").split()
         return [*sorted(self._findings), *(f"O1: the job {role} ran twice at once" for role in jobs)]
+
+    def _check_new_writes(self) -> list[str]:
+        writes = [Write(*line.split()) for line in self._new_lines(self._site.shared / "writes")]
+        records = {SHARED: self._new_lines(self._site.shared_disk / "records")}
+        for host in self._site.hosts:
+            folder = host.var_folder()
+            records[host.name] = self._new_lines(folder / "records") + self._new_lines(
+                folder / "data/records"
+            )
+        return self.writes.check(writes, records)
+
+    def _new_lines(self, path: Path) -> list[str]:
+        """Return the complete lines that were appended to a file since the previous call."""
+        if not path.exists():
+            return []
+        offset = self._offsets.get(path, 0)
+        with path.open("rb") as file:
+            file.seek(offset)
+            lines = [line for line in file.read().splitlines(keepends=True) if line.endswith(b"\n")]
+        self._offsets[path] = offset + sum(map(len, lines))
+        return [line.decode().strip() for line in lines]
 
     def _watch(self) -> None:
         while not self._ended.wait(_LOOK_S):

@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Iterator
 
+from tests.hosts.outages.data_procedures import DataProcedures, database_node
 from tests.hosts.outages.draws import draw_manner, draw_step, service_add, supervisor_of
 from tests.hosts.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
 from tests.hosts.outages.view import NODES, OTHER_NAME, SERF_PORT, UNITS, Line, View, serf_address
@@ -12,6 +13,14 @@ _TIMEOUT = f"--timeout={TIMEOUT_S}"
 
 def draw_steps(rng: random.Random, see: Callable[[], View]) -> Iterator[Step]:
     """Yields one step, or those of a procedure."""
+    if rng.random() < 0.13 and see().can_spare_a_voter and database_node(see()):
+        data = DataProcedures(rng, see)
+        (procedure,) = rng.choices(
+            [data.long_job, data.cold_backup, data.restore, data.full_disk], [4, 2, 2, 2]
+        )
+        for action in procedure():
+            yield Step((action,))
+        return
     if rng.random() < 0.93 or not see().can_spare_a_voter:
         yield draw_step(rng, see())
         return

@@ -11,29 +11,14 @@ from pathlib import Path
 from tests.hosts import fake_watchdog
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.machine import Host, Site
+from tests.hosts.outages import units
 from tests.hosts.outages.observer import internals_of, machine_of, read
 from tests.hosts.outages.steps import Action, Result, Step
-from tests.hosts.outages.view import MOUNT, SERVICES, Machine
+from tests.hosts.outages.view import Machine
+from tests.hosts.outages.workload import LARGE_DATA_FLAG
 
 _HANGS_S = 180
 """Longer than any time-out of a command."""
-_SERVICE = """[Unit]
-StartLimitIntervalSec=0
-[Service]
-Type=exec
-ExecStartPre=test ! -e /var/broken-%n
-ExecStart=sleep infinity
-ExecStop=sleep 0.3
-"""
-_MOUNT = "[Mount]\nWhat=data\nWhere=/var/data\nType=tmpfs\n"
-_JOB = """#!/bin/sh
-exec 9>"/run/shared/$1.lock"
-flock -n 9 || echo "$1" >>/run/shared/overlaps
-[ "$1" != cold ] || systemctl stop db
-sleep 1
-[ "$2" != restart ] || systemctl start db
-echo "$1" >>/var/job-runs
-"""
 
 
 class Stage:
@@ -44,12 +29,8 @@ class Stage:
         self._status_servers: dict[str, subprocess.Popen] = {}
         set_up(site)
         for host in site.hosts:
-            for unit in SERVICES:
-                host.install(f"/etc/systemd/system/{unit}", _SERVICE)
-            host.install(f"/etc/systemd/system/{MOUNT}", _MOUNT)
-            host.install("/usr/local/bin/work", _JOB, mode=0o755)
             fake_watchdog.install(host)
-            host.do("systemctl daemon-reload")
+            units.install(host)
 
     def machines(self) -> dict[str, Machine]:
         return {
@@ -80,6 +61,9 @@ class Stage:
 
     def take(self, step: Step) -> list[Result]:
         """Returns one result for each action."""
+        for node, machine in self.machines().items():
+            if machine.is_on:
+                units.enable_managed(self.site[node], machine.guarded)
         first, *others = step.actions
         if step.signal:
             at_start = internals_of(self.site[first.node])
@@ -98,7 +82,7 @@ class Stage:
         if action.words:
             exit_code, output = _finish(host.start(action.words))
         else:
-            self._handle_machine(action.verb, host)
+            self._handle_machine(action, host)
             exit_code, output = 0, ""
         result = Result(action, exit_code, output, time.monotonic() - start_s, self.machines())
         return result._replace(at_start=at_start, at_exit=internals_of(host))
@@ -114,7 +98,8 @@ class Stage:
         exit_code, output = _finish(process)
         return f"{output}-- exit code {exit_code}\n"
 
-    def _handle_machine(self, verb: str, host: Host) -> None:
+    def _handle_machine(self, action: Action, host: Host) -> None:
+        verb = action.verb
         match verb:
             case "cut" | "cut unseen":
                 self._cut.add(host.name)
@@ -137,15 +122,28 @@ class Stage:
             case "reset":
                 self._pull_plug(host)
                 self._boot(host)
+            case "shut down site":
+                self._power_cycle_site([float(delay) for delay in action.target.split()])
             case _:
                 raise ValueError(verb)
 
-    def _shut_down(self, host: Host) -> None:
-        host.run("systemctl stop --job-mode=replace-irreversibly 'polity*' serf", timeout_s=_HANGS_S)
+    def _power_cycle_site(self, delays_s: list[float]) -> None:
+        """Shut each host down after its delay, while the servers have a lot to save. Then boot them all."""
+        for host in self.site.hosts:
+            host.do(f"touch {LARGE_DATA_FLAG}")
+        with ThreadPoolExecutor(len(delays_s)) as pool:
+            list(pool.map(self._shut_down, self.site.hosts, delays_s))
+        for host in self.site.hosts:
+            self._boot(host)
+
+    def _shut_down(self, host: Host, delay_s: float = 0) -> None:
+        time.sleep(delay_s)
+        done = host.run("systemctl start --job-mode=replace-irreversibly shutdown.target", timeout_s=_HANGS_S)
+        assert done.returncode == 0, f"{host.name} does not shut down: {done.stderr}{host.log()[-4000:]}"
         self._pull_plug(host)
 
     def _pull_plug(self, host: Host) -> None:
-        self._off[host.name] = machine_of(host)._replace(running={}, is_on=False)
+        self._off[host.name] = machine_of(host)._replace(running={}, in_transition=frozenset(), is_on=False)
         self._cut.discard(host.name)
         if server := self._status_servers.pop(host.name, None):
             server.communicate()

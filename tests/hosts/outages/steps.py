@@ -20,7 +20,10 @@ class Action(NamedTuple):
     words: tuple[str, ...] = ()
     role: str = ""
     target: str = ""
-    """The node, the unit or the setting that the command names, or the role that it renames."""
+    """The node, the unit or the setting that the command names, or the role that it renames.
+
+    For a shutdown of the site, it lists the delay of each node in seconds.
+    """
 
     @property
     def is_polity(self) -> bool:
@@ -35,7 +38,8 @@ class Action(NamedTuple):
         return SHORT_TIMEOUT_S if f"--timeout={SHORT_TIMEOUT_S}" in self.words else TIMEOUT_S
 
     def __str__(self) -> str:
-        return f"{self.node}: {shlex.join(self.words) or self.verb}"
+        text = shlex.join(self.words) or f"{self.verb} {self.target}"
+        return f"{self.node}: {text.strip()}"
 
 
 def polity(verb: str, node: str, *words: str, role: str = "", target: str = "") -> Action:

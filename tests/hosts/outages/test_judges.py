@@ -10,7 +10,7 @@ from tests.hosts.outages.draws import draw_step, service_add
 from tests.hosts.outages.healing import remedies
 from tests.hosts.outages.promises import keeps_promise
 from tests.hosts.outages.steps import Action, Result, Step, polity, set_up_again
-from tests.hosts.outages.view import NODES, Internals, Line, Machine, View
+from tests.hosts.outages.view import MOUNT, NODES, Internals, Line, Machine, View
 
 WEB = "web.service"
 LINE = Line((WEB,))
@@ -165,6 +165,7 @@ def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
         (seen()._replace(exit_code=5), "O5"),
         (doctored(seen(), "db1", running={}), "O5"),
         (doctored(seen(), "db1", is_cut=True), "O5"),
+        (doctored(seen(), "db1", in_transition={WEB}), "O5"),
         (doctored(seen(), "db2", ties={}), "O5"),
         (doctored(seen(), "db2", jobs={"report": "work"}), "O5"),
         (doctored(PAUSED, "db2", running={WEB: 8}), "O5"),
@@ -193,6 +194,34 @@ def test_a_healing_follows_the_hint_and_misses_the_work():
 )
 def test_a_service_with_an_eligible_node_must_return_without_a_hint(view, expected):
     assert claims(judges.not_returned(view)) == expected
+
+
+@pytest.mark.parametrize(
+    ("action", "before", "expected"),
+    [
+        (MOVE, seen(), [("db1", "web")]),
+        (Action("shut down site", "db1"), seen(), [("db1", "web")]),
+        (Action("pull plug", "db1"), seen(), []),
+        (MOVE, seen(on="db2"), []),
+    ],
+)
+def test_only_a_planned_stop_requires_a_final_save(action, before, expected):
+    after = seen(on="db2")
+    results = [Result(action, 0, "", 1, after.machines)]
+    assert list(judges.planned_stops(results, before, after)) == expected
+
+
+@pytest.mark.parametrize(("exit_code", "after", "expected"), [(0, seen(on="db2"), ""), (124, seen(), "O9")])
+def test_an_unhealthy_server_must_exit_in_time(exit_code, after, expected):
+    result = Result(Action("hang", "db1", role="web", target=WEB), exit_code, "", 1, after.machines)
+    assert claims(judges.judge_step([result], seen(), after)) == expected
+
+
+@pytest.mark.parametrize(("problems", "is_reported"), [([], False), ([DOWN | {"role": "db"}], True)])
+def test_a_full_disk_must_be_an_error(problems, is_reported):
+    fields = {"running": {MOUNT: 1}, "ties": {"db": Line((MOUNT,))}, "is_disk_full": True}
+    view = doctored(seen(problems=problems), "db3", **fields)
+    assert ("O9" not in claims(judges.unrest(view))) == is_reported
 
 
 def test_a_traceback_is_found():

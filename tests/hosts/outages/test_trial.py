@@ -19,7 +19,7 @@ PLANTED = "/usr/local/sbin/polity"
 
 @pytest.fixture(scope="module")
 def stage(new_site):
-    with closing(Stage(new_site())) as made:
+    with closing(Stage(new_site(has_shared_disk=True))) as made:
         yield made
 
 

@@ -22,7 +22,6 @@ _LOG_LINES = 40
 _LONG_WAIT = 12
 """After so many attempts, a wait says what it is for."""
 _QUIET_S = 0.4
-"""Longer than the stop of a service."""
 
 
 class Finding(Exception):
@@ -84,6 +83,7 @@ class Trial:
         if self._record:
             print(json.dumps(step), file=self._record, flush=True)
         before = self.view
+        runs = dict(self._lookout.writes.latest_runs)
         results = self._stage.take(step)
         self._results += results
         print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
@@ -97,6 +97,8 @@ class Trial:
         self._note_holders(results, before)
         _check(judges.tracebacks(self._stage.logs()))
         _check(judges.judge_step(results, before, self.view))
+        stopped = judges.planned_stops(results, before, self.view)
+        _check(self._lookout.writes.check_saved({server: runs[server] for server in stopped}))
 
     def heal(self) -> None:
         """Ends the faults, checks that the services return by themselves, and only then follows hints."""

@@ -96,6 +96,11 @@ class Machine(NamedTuple):
     is_cut: bool = False
     runs_cold_backup: bool = False
     """True already before that job has its role."""
+    runs_long_backup: bool = False
+    """Whether a cold backup is running that lasts for several steps."""
+    in_transition: frozenset[str] = frozenset()
+    """The running services that are still starting, or already saving their data."""
+    is_disk_full: bool = False
 
     def members(self, role: str) -> set[str]:
         return self.ties.get(role, Line()).members
@@ -105,6 +110,9 @@ class Machine(NamedTuple):
 
     def runs(self, role: str) -> bool:
         return role in self.ties and self.work(role) == self.members(role)
+
+    def has_health_check(self, role: str) -> bool:
+        return bool(self.ties.get(role, Line()).values("--health-cmd"))
 
     @property
     def tied(self) -> set[str]:
@@ -148,6 +156,10 @@ class View(NamedTuple):
     @property
     def is_whole(self) -> bool:
         return len(self.connected) == len(self.machines)
+
+    @property
+    def is_disk_full(self) -> bool:
+        return any(machine.is_disk_full for machine in self.machines.values())
 
     @property
     def voters(self) -> set[str]:
@@ -240,4 +252,6 @@ class View(NamedTuple):
 
     def may_fail(self, role: str) -> bool:
         """Whether the service cannot start on one of its nodes."""
+        if role == "db" and self.is_disk_full:
+            return True
         return any(machine.broken & machine.members(role) for machine in self.machines.values())
