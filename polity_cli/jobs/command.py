@@ -12,7 +12,7 @@ from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.only_if import CheckFailed, check_failed
-from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
@@ -56,7 +56,9 @@ class CapturedCommand(SupervisedCommand):
 
     def _run_with(self, service: OwnService, held: HeldRole) -> Ended:
         """Run the command until it ends, or its service leaves this node."""
-        with service.watched(held.client, self.fail):
+        with service.disks_in_use(held.job.role, held.node), service.watched(held.client, self.fail):
+            if why := service.why_unmounting():
+                return Ended(UNHEALTHY, unhealthy=why)
             ended = super().run(held)
         if ended.own_code is None:
             return ended

@@ -4,6 +4,7 @@ Each node asks its own agent, whose report says what the service does there. Tha
 stands for the job. As for any job, the voters allow each attempt once.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
@@ -20,6 +21,8 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.units import job_lock
+from polity_cli.units.members import disk_jobs
+from polity_cli.units.members.mounts import point_of
 from polity_cli.units.tie import ManagedService
 from polity_cli.wire.report import NodeReport, Phase
 
@@ -34,6 +37,9 @@ class OwnService:
 
     def __init__(self, role: str) -> None:
         self._role = role
+        self._node = ""
+        self._permits: list[str] = []
+        """The supervisor removes these files before it unmounts the disks that the job uses."""
         self._restarts = 0
         """How many restarts after a crash the service had at the latest poll. Old ones drop out."""
 
@@ -59,6 +65,8 @@ class OwnService:
 
     def why_gone(self, client: Client) -> str:
         """Say that the service has crashed or left this node, or return "". A silent agent proves nothing."""
+        if why := self.why_unmounting():
+            return why
         with suppress(PolityError), client.session() as session:
             report = self._report_here(session)
             phases = _phases_in(report)
@@ -71,6 +79,12 @@ class OwnService:
             self._restarts = _restarts_in(report)
         return ""
 
+    def why_unmounting(self) -> str:
+        """Return why the job must stop using the service's disks, or "". This works without the agent."""
+        if all(map(os.path.exists, self._permits)):
+            return ""
+        return f"{self._role} is no longer up on {self._node}"
+
     def why_gone_within(self, client: Client, limit_s: float) -> str:
         """Like `why_gone`, but keep looking for a while."""
         deadline = Deadline(limit_s)
@@ -82,9 +96,20 @@ class OwnService:
     def stoppable(self) -> Iterator[None]:
         """Have the service's supervisor keep the role through a clean stop during this block."""
         with ExitStack() as stack:
-            for tie in ManagedService.all():
-                if composed(tie.definition().role) == composed(self._role):
-                    stack.enter_context(job_lock.held(tie))
+            for service in self._managed_services():
+                stack.enter_context(job_lock.held(service))
+            yield
+
+    @contextmanager
+    def disks_in_use(self, job: str, node: str) -> Iterator[None]:
+        """Keep the service's disks mounted during this block, which must first check `why_unmounting`."""
+        self._node = node
+        self._permits = []
+        with ExitStack() as stack:
+            for service in self._managed_services():
+                if mounts := service.definition().mounts:
+                    stack.enter_context(disk_jobs.registered(service, job, map(point_of, mounts)))
+                    self._permits.append(service.permit)
             yield
 
     @contextmanager
@@ -103,6 +128,10 @@ class OwnService:
             yield
         finally:
             ended.set()
+
+    def _managed_services(self) -> list[ManagedService]:
+        role = composed(self._role)
+        return [service for service in ManagedService.all() if composed(service.definition().role) == role]
 
     def _report_here(self, session: Session) -> NodeReport:
         reports = read_reports(session, [session.node], roles=[self._role], fresh_s=None)

@@ -25,6 +25,12 @@ printf '<%s>' "$(id -un)" "$FROM" "$@" >/dev/stderr
 printf '\\377\\033[2J\\n'
 test -e /tmp/repaired || exit 2
 """
+IMPORT = """#!/bin/sh
+left=2000
+trap left=50 TERM
+while [ $((left -= 1)) -gt 0 ]; do echo order >>/var/data/orders; sleep 0.05; done
+echo complete >>/var/data/orders
+"""
 
 
 @pytest.fixture(scope="module")
@@ -133,6 +139,33 @@ def test_a_cold_backup_keeps_the_role_unless_it_leaves_the_service_stopped(site:
     wait_for(lambda: answer(db3, "who", "db").get("waiting") == ["db1"], 30, "db1 to stand by")
     db1.do("polity job remove cold; polity service remove db")
     db2.do("polity service remove db")
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        "systemctl kill --signal=KILL db",
+        pytest.param("polity pause db", marks=pytest.mark.release),
+        pytest.param("systemctl kill --signal=KILL polity-service@db", marks=pytest.mark.release),
+        pytest.param("systemctl stop var-data.mount || polity pause db", marks=pytest.mark.release),
+    ],
+)
+def test_a_job_finishes_its_batch_before_its_disk_is_unmounted(site: Site, event: str) -> None:
+    db1 = site["db1"]
+    db1.do("rm -rf /var/disk /tmp/import; mkdir /var/disk")
+    db1.install(f"{UNITS}/var-data.mount", "[Mount]\nWhat=/var/disk\nWhere=/var/data\nOptions=bind\n")
+    db1.install(f"{UNITS}/db.service", "[Service]\nExecStart=sleep 600\n")
+    db1.install("/usr/local/bin/import", IMPORT, mode=0o755)
+    db1.do("polity service add var-data.mount db --fence manual")
+    db1.do(f"polity job add import {NEVER} --with db -- import")
+    db1.do("(polity job run import || echo exit $?) >/tmp/import 2>&1 &")
+    wait_for(lambda: db1.read("/var/disk/orders"), 30, "the job to start")
+
+    db1.do(event)
+    wait_for(lambda: "exit 123" in db1.read("/tmp/import"), 30, "the job to be stopped", seen=db1.log)
+    db1.do("polity job remove import; polity resume db; polity service remove db")
+    assert db1.read("/var/disk/orders").endswith("complete\n")
+    assert db1.do("ls /var/data") == ""
 
 
 @pytest.mark.release

@@ -39,6 +39,21 @@ def test_a_job_stands_only_where_its_service_is_up(
         command_with(phase, monkeypatch).check_fit(SESSION, RUN)
 
 
+def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch, tmp_path) -> None:
+    service = Mock(runtime_folder=str(tmp_path / "db"), permit=tmp_path / "permit")
+    service.definition.return_value = Mock(role="db", mounts=["tmp.mount"])
+    monkeypatch.setattr(with_service.ManagedService, "all", lambda: [service])
+    run = Mock(return_value=Ended(0))
+    monkeypatch.setattr(SupervisedCommand, "run", run)
+    held = Mock(job=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
+    command = command_with("up", monkeypatch)
+
+    assert ending_of(command.run(held).reason).calls_for_retry
+    run.assert_not_called()
+    service.permit.touch()
+    assert command.run(held) == Ended(0)
+
+
 def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NotFit, match="does not exist on this node"):
         command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_fit(SESSION, RUN)

@@ -3,7 +3,7 @@
 import os
 
 from polity_cli.units import job_lock
-from polity_cli.units.members import starts
+from polity_cli.units.members import disk_jobs, starts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.snapshot import UnitSnapshot
@@ -12,7 +12,7 @@ from polity_cli.units.supervisor.rules import changes, deadlines, request_rules
 from tests.planted_bugs.checks import RandomTies
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
-from tests.simulation.runs.member_schedules import draw_backups
+from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs
 from tests.simulation.runs.ties import draw_change
 
 
@@ -61,6 +61,21 @@ def a_start_under_a_pin_is_left_to_systemd(patch):
 @bug(RandomTies("M6", first=34))
 def a_stop_is_not_noted_for_the_next_program(patch):
     patch.setattr(Group, "note_stop", lambda *_: None)
+
+
+@bug(RandomTies("J1", most=12, draw=draw_disk_jobs))
+def an_unmount_does_not_wait_for_jobs(patch):
+    patch.setattr(disk_jobs, "running", lambda service: {})
+
+
+@bug(RandomTies("J1", first=3, most=40, draw=draw_disk_jobs))
+def a_job_is_not_killed_when_time_runs_out(patch):
+    patch.setattr(disk_jobs, "kill", lambda service: [])
+
+
+@bug(RandomTies("J1", first=3, most=40, draw=draw_disk_jobs))
+def a_new_supervisor_does_not_see_running_jobs(patch):
+    patch.setattr(disk_jobs, "_prefix", lambda service: f"{service.runtime_folder}/job-")
 
 
 @bug(RandomTies("G5", most=12, draw=draw_change))

@@ -17,6 +17,7 @@ from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.systemd import State, UnitResult, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import is_mount
+from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import was_main_killed
@@ -60,6 +61,7 @@ class Removal:
         self._within_time: set[str] = set()
         """The units that were seen before any time-out, so that a later one belongs to this stop."""
         self._has_systemd_killed = False
+        self._waits_for_job = False
         self._closed = Stop()
         self._wakeup = Wakeup()
         self._steps = StopSteps(members.definition, self._wakeup.wake, is_sick=is_sick)
@@ -94,6 +96,8 @@ class Removal:
             self._steps.is_killed = True
             self._members.address_keeper.drop()
             self._steps.killed.update(self._members.kill())
+            for job in disk_jobs.kill(self._members.tie):
+                logger.warning("the job %s did not stop in time to unmount its disk, and was killed", job)
             self._wakeup.wake()
             if self._steps.killed:
                 logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
@@ -162,7 +166,7 @@ class Removal:
         if down > self._most_down:
             self._most_down = down
             self._advanced_s = monotonic()
-        self._is_busy = self._is_under_way(states)
+        self._is_busy = self._waits_for_job or self._is_under_way(states)
         if left:
             return left[0]
         members.address_keeper.remove()
@@ -171,10 +175,14 @@ class Removal:
     def _remove_units(self, states: dict[str, State]) -> list[str]:
         """Go through the stages from the last, as far as their order allows. Returns what is left."""
         left: list[str] = []
+        jobs = self._remaining_jobs()
+        self._waits_for_job = bool(jobs)
         for stage in reversed(self._members.stages):
             unit = stage[0]
             if left and not self._may_stop_early(unit):
                 break
+            if jobs and is_mount(unit):
+                return [*left, f"the job {jobs[0]} is still running"]
             if self._steps.is_killed and unit in self._members.definition.before_mounts:
                 self._steps.killed.update(self._members.kill(stage))
             answers = [self._remove(name, states[name]) for name in self._due_in(stage, states)]
@@ -182,6 +190,13 @@ class Removal:
             if is_mount(unit) and any(answers):
                 break
         return left
+
+    def _remaining_jobs(self) -> list[str]:
+        """Return the `--with` jobs that an unmount must wait for. They stop once the permit is gone."""
+        if self._steps.is_killed:
+            disk_jobs.kill(self._members.tie)  # a command may have forked during the first kill
+            return []
+        return sorted(disk_jobs.running(self._members.tie))
 
     def _due_in(self, stage: list[str], states: dict[str, State]) -> list[str]:
         """Return the units of a stage that may stop now. A service may need its parts until it is down."""

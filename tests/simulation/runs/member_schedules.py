@@ -71,6 +71,20 @@ def draw_backups(seed):
     return script._replace(incidents=tuple(incidents))
 
 
+def draw_disk_jobs(seed):
+    """Draw jobs that are slow to stop, each followed by an event that takes their disk away."""
+    rng = Random(seed)
+    units = rng.choice([group for group in _GROUPS if any(map(is_mount, group))])
+    fence = rng.choice(("watchdog", "manual"))
+    script = Script((), fences=(fence, fence), stops_s=(0.0,), lease_s=10, seed=seed, units=units)
+    kinds = Deed.CRASH, Deed.RESTART_SUPERVISOR, Kind.RECALL, Kind.KILL_RUNNER, Kind.ISOLATE_HOLDER
+    incidents = []
+    for at_s in (10.0, 45.0):
+        incidents.append(Incident(at_s, HOLDER, Backup.HOT, (rng.choice(("2", "10", "10")),)))
+        incidents += _step(rng, rng.choice(kinds), at_s + rng.uniform(0.0, 2.0), script)
+    return script._replace(incidents=tuple(incidents))
+
+
 def _incidents(rng, script):
     """Each schedule leaves out many kinds of step, so that the others meet more often."""
     theme = rng.choice((_WEIGHTS, _WEIGHTS, _WEIGHTS, _AT_THE_UNITS, _AT_THE_UNITS, _WITHOUT_STOP))

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.system.log import logger
-from tests.simulation.runs.member_schedules import draw_backups, draw_members
+from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs, draw_members
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.tied.deeds import Change, Deed, Removal
 from tests.simulation.runs.tied.units import REQUIRED, Habits
@@ -149,6 +149,13 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 def test_random_cold_backups_break_no_promise(seed):
     lines = play(draw_backups(seed)).environment.lines
     assert any(line.endswith(".service is dead") for line in lines)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+def test_a_job_stops_before_its_disk_is_unmounted(seed):
+    lines = play(draw_disk_jobs(seed)).environment.lines
+    assert any(line.endswith(("the job exits", "the job is killed")) for line in lines)
 
 
 @pytest.mark.slow

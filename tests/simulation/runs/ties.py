@@ -253,6 +253,8 @@ class Ties(Simulation):
                 machine.services[-1].exit()
             case Deed() if was_up:
                 machine.systemd.call_later(0, partial(deeds.do, machine, kind, *incident.to))
+            case Backup.HOT if was_up:
+                machine.systemd.call_later(0, partial(machine.disk_job.start, *incident.to))
             case Backup() if was_up:
                 machine.systemd.call_later(0, partial(deeds.back_up, machine, kind, *incident.to))
             case Change.BROKEN if was_up:

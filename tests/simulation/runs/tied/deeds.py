@@ -41,6 +41,7 @@ class Deed(Enum):
 class Backup(Enum):
     COLD = "a job of --with stops, and later starts,"
     BROKEN = "a job of --with stops, and ends without starting,"
+    HOT = "a job of --with writes to the disks, and will take these seconds to stop:"
 
 
 class Change(Enum):

@@ -13,6 +13,7 @@ from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 from tests.simulation.runs.process import current
+from tests.simulation.runs.tied.disk_job import DiskJob
 from tests.simulation.runs.tied.judge import MemberJudge
 from tests.simulation.runs.tied.outside import Docker, Logind
 from tests.simulation.runs.tied.program import Program
@@ -107,6 +108,7 @@ class Machine:
         self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
         self.supervisor.stop_post = self._last_resort
         self.judge = MemberJudge(self._world, self)
+        self.disk_job = DiskJob(self._world, self)
         self.logind = Logind(self.systemd, self._on_change)
         self.docker = Docker(self.systemd, self._on_change)
         self.systemd.on_change += [self._on_change, self.judge.on_change]
@@ -122,6 +124,7 @@ class Machine:
         self.has_failed = True
         self.has_work = False
         self.was_restarted = True
+        self.disk_job.stop(self.disk_job.pids, "loses power")
         self.systemd.power_off()
         self.program.kill()
         self.program.on_answer()
@@ -183,6 +186,7 @@ class Machine:
 
     def signal_all(self, pids, number):
         self.logind.signal_all(pids, number)
+        self.disk_job.stop(pids, "is killed")
         for service in self.services:
             if service.main_pid in pids:
                 service.kill(number)

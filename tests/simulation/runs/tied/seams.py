@@ -12,7 +12,7 @@ from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
 from polity_cli.system import files, logind, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
-from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch
+from polity_cli.units.members import cgroup, disk_jobs, engines, login_sessions, stack_watch
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.mounts import Mount
 from tests.simulation.runs.process import current
@@ -50,6 +50,7 @@ def _replace_system(patch, here):
     patch.setattr(cgroup, "processes_in", lambda groups: here().processes_in(groups))
     patch.setattr(cgroup, "is_stop_command", lambda pid: False)
     patch.setattr(processes, "signal_all", lambda pids, number: here().signal_all(pids, number))
+    patch.setattr(disk_jobs, "command_processes", lambda runner: here().disk_job.pids)
     patch.setattr(processes, "describe", str)
     patch.setattr(Mount, "of", lambda unit: stand_ins.Mount(here(), unit))
     _replace_in_units(patch, AddressKeeper, stand_ins.AddressKeeper)
