@@ -17,6 +17,7 @@ from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.typography import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.system.shortage import shortage
+from polity_cli.system.signals import wake_main_thread_on_signals
 
 _NOT_FOUND = 127
 
@@ -53,6 +54,7 @@ def _run_command() -> int:
     # The arguments after `--` belong to the command that `run` or `guard` starts.
     args = list(takewhile(lambda arg: arg != "--", sys.argv[1:]))
     try:
+        wake_main_thread_on_signals()
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:
         # Click exits after shell completion, which has no arguments, and with 1 after any broken pipe. A help

@@ -105,6 +105,7 @@ class Runner:
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
         self._waker = -1
         """The end of that pipe to write to."""
+        self._previous_wakeup_fd = -1
         self._ignored: list[int] = []
         """The signals that this runner has begun to ignore."""
         self._pid = 0
@@ -134,7 +135,7 @@ class Runner:
             self._wake, self._waker = os.pipe()
             for fd in (self._wake, self._waker):
                 os.set_blocking(fd, False)
-            _pass_signals_to(self._waker)
+            self._previous_wakeup_fd = _pass_signals_to(self._waker)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
@@ -163,7 +164,7 @@ class Runner:
                     self._wait_for_events(self._orphans)
         self._stop_checks()
         self._renewals.confirmer.stop()
-        signal.set_wakeup_fd(-1)
+        signal.set_wakeup_fd(self._previous_wakeup_fd, warn_on_full_buffer=False)
         if self._held.job.retries:  # the command of the next attempt would ignore them too
             for number in self._ignored:
                 signal.signal(number, signal.SIG_DFL)
@@ -277,7 +278,7 @@ class Runner:
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
             for number in os.read(self._wake, 4096):
-                if number != _ANSWERED[0]:
+                if number in _SIGNALS:
                     self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
 
@@ -424,11 +425,12 @@ class Runner:
         self._ended = Ended(128 + signal.SIGKILL, self._holder.lost, may_run_on=has_run)
 
 
-def _pass_signals_to(pipe: int) -> None:
-    """Write the number of each signal to a pipe, in place of its earlier handler."""
+def _pass_signals_to(pipe: int) -> int:
+    """Write the number of each signal to a pipe instead of handling it. Returns the previous pipe."""
     signal.setitimer(signal.ITIMER_REAL, 0)
-    signal.set_wakeup_fd(pipe, warn_on_full_buffer=False)
+    previous = signal.set_wakeup_fd(pipe, warn_on_full_buffer=False)
     for number in _SIGNALS:
         # A signal that is ignored stays so, as nohup(1) needs it.
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
+    return previous

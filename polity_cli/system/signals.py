@@ -4,13 +4,63 @@ import os
 import queue
 import signal
 import threading
+import time
 from collections.abc import Callable
+from contextlib import suppress
 
 from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 """The signals that ask a command to stop."""
 _SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+_WAKE_SIGNAL = signal.SIGURG
+"""Ignored by default, so it is harmless if it is still pending when the process executes another program."""
+_WAKE_AGAIN_S = 0.05
+
+
+class _MainThreadWaker:
+    """Interrupts the main thread whenever any thread has received a signal.
+
+    Linux may deliver a signal to any thread, but Python runs the handler only in the main thread, and does
+    not wake it. Blocking signals in all other threads is no solution: their child processes inherit the mask.
+    """
+
+    def __init__(self) -> None:
+        self._pid = 0
+        self._is_awake = False
+
+    def start(self) -> None:
+        """Start the waker, once per process. Call this in the main thread."""
+        if self._pid == os.getpid():
+            return
+        # A process that is out of threads or descriptors can still do its work, or report the shortage.
+        with suppress(OSError, RuntimeError):
+            reader, writer = os.pipe()
+            os.set_blocking(writer, False)
+            # The new thread inherits this mask, so it takes no signal away from sigwait(3).
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+            try:
+                start_thread("signal waker", self._run, reader, threading.get_ident())
+            finally:
+                signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            signal.signal(_WAKE_SIGNAL, self._on_wake)
+            signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+            self._pid = os.getpid()
+
+    def _run(self, reader: int, main_thread: int) -> None:
+        while numbers := os.read(reader, 256):
+            self._is_awake = set(numbers) == {_WAKE_SIGNAL}
+            # One attempt is not enough, because a signal just before a system call does not interrupt it.
+            while not self._is_awake:
+                signal.pthread_kill(main_thread, _WAKE_SIGNAL)
+                time.sleep(_WAKE_AGAIN_S)
+
+    def _on_wake(self, *_: object) -> None:
+        self._is_awake = True
+
+
+wake_main_thread_on_signals = _MainThreadWaker().start
 
 
 def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
@@ -28,13 +78,14 @@ def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
         while True:
             stop(received.get())
 
-    threading.Thread(target=dispatch, name="stop-signals", daemon=True).start()
+    wake_main_thread_on_signals()
+    start_thread("stop-signals", dispatch)
     for number in (*_SERVICE_STOP_SIGNALS, *more):
         signal.signal(number, lambda number, _: received.put(number))
 
 
 class StopSignal(Stop):
-    """Is set by SIGINT or SIGTERM. `number` is 0 until a signal arrives.
+    """A `Stop` that SIGINT or SIGTERM sets. `number` is 0 until a signal arrives.
 
     A second signal makes the process exit immediately.
     """
@@ -42,6 +93,7 @@ class StopSignal(Stop):
     def __init__(self) -> None:
         super().__init__()
         self.number = 0
+        wake_main_thread_on_signals()
         for number in _SERVICE_STOP_SIGNALS:
             signal.signal(number, self._handle)
 

@@ -47,3 +47,51 @@ time.sleep(10)
 """
     done = subprocess.run([sys.executable, "-c", program], timeout=60, check=False)
     assert done.returncode == 128 + signal.SIGTERM
+
+
+SIGNAL_TO_ANOTHER_THREAD = """
+import signal, sys, threading, time
+from pathlib import Path
+from polity_cli.system import signals
+
+def signal_once_main_sleeps():
+    def send():
+        time.sleep(0.3)
+        while ") S " not in Path("/proc/self/stat").read_text():
+            time.sleep(0.01)
+        signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
+    threading.Thread(target=send).start()
+"""
+SLEEPERS = {
+    "supervisor": """
+from polity_cli.system.waker import Waker
+stop, waker = signals.StopSignal(), Waker()
+with stop.waking(waker.wake):
+    signal_once_main_sleeps()
+    waker.sleep_until(float("inf"))
+""",
+    "agent": """
+stopped = threading.Event()
+signals.on_stop_signal(lambda number: stopped.set())
+signal_once_main_sleeps()
+stopped.wait()
+""",
+    "command": """
+from polity_cli.cli import main
+
+def command(**options):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    signal_once_main_sleeps()
+    time.sleep(600)
+
+main.cli.main = command
+main.main()
+""",
+}
+
+
+@pytest.mark.parametrize("process", SLEEPERS)
+def test_a_signal_that_another_thread_receives_wakes_the_main_thread(process):
+    done = subprocess.run([sys.executable, "-c", SIGNAL_TO_ANOTHER_THREAD + SLEEPERS[process]], timeout=60)
+    assert done.returncode == 0

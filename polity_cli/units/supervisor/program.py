@@ -3,16 +3,17 @@
 import os
 import sys
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import Job
 from polity_cli.system import systemd
 from polity_cli.system.log import set_level
 from polity_cli.system.signals import StopSignal
+from polity_cli.system.threads import start_thread
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
@@ -40,6 +41,8 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
         raise _not_by_systemd()
     ending = StopSignal()
     package = replacement.receive()
+    if package is not None:
+        start_thread("polity missed stop", _notice_missed_stop, tie, ending)
     kept = {Address(text).ip for text in definition.addresses}  # another prefix is the same address
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
@@ -65,6 +68,14 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             change=control.own_change(),
         )
         Supervisor(node).serve(package.inheritance if package else None, adopts=adopts)
+
+
+def _notice_missed_stop(service: ManagedService, ending: StopSignal) -> None:
+    """Stop if systemd has asked for that. A SIGTERM that a thread receives just before exec(2) is lost."""
+    with suppress(Unfit):
+        (state,) = systemd.show([service.supervisor], ["ActiveState"])
+        if state["ActiveState"] == systemd.ActiveState.DEACTIVATING:
+            ending.set()
 
 
 def _own_tie() -> ManagedService:
