@@ -43,7 +43,8 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
-from polity_cli.system import reload_socket
+from polity_cli.shutdown.coordinator import ShutdownCoordinator
+from polity_cli.system import reload_socket, systemd, systemd_signals
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
@@ -127,8 +128,10 @@ class Agent:
         """Whether SIGTERM or SIGINT has arrived."""
         self._started_s = time.monotonic()
         self._stopping = Stop()
+        self._leaving = Stop(self._stopping)
+        """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
         self._client = Client(settings, is_service=True)
-        self._tender = MembershipMaintainer(settings, self._client, self._stopping, self._set_votes)
+        self._tender = MembershipMaintainer(settings, self._client, self._leaving, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
@@ -137,7 +140,7 @@ class Agent:
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
         self._http: HttpService | None = None
-        self._failover_part = _Part("failover", self._stopping)
+        self._failover_part = _Part("failover", self._leaving)
         self._watch_part = _Part("watcher", self._stopping)
         self._http_part = _Part("http", self._stopping)
         self._notify_part = _Part("notify", self._stopping)
@@ -161,6 +164,7 @@ class Agent:
         with self._reloading:
             on_stop_signal(self._handle_signal, signal.SIGHUP)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
+            start_thread("shutdown", self._follow_shutdown)
             reload_socket.listen(self._reload)
             self._renew_log_level()
             start_thread("reconcile", self._tender.reconcile_electorate)
@@ -179,8 +183,21 @@ class Agent:
     def _handle_signal(self, number: int) -> None:
         if number == signal.SIGHUP:
             start_thread("reload", self._reload)
+            return
+        self.is_terminated = True
+        if number == signal.SIGTERM and systemd.is_running():
+            self._leaving.set()
         else:
-            self.is_terminated = True
+            self._stopping.set()
+
+    def _follow_shutdown(self) -> None:
+        coordinator = ShutdownCoordinator(self._client, self._board, _notify_systemd)
+        if systemd.is_running() and os.geteuid() == 0:  # systemd's socket accepts only root
+            systemd_signals.listener.subscribe(coordinator.on_systemd_signal)
+        try:
+            coordinator.run(self._leaving, self._stopping)
+        finally:
+            self._leaving.wait()
             self._stopping.set()
 
     def _reload(self) -> str:

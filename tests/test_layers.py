@@ -16,7 +16,7 @@ LAYERS = [
     ["setup"],
     ["api"],
     ["doctor", "http", "library"],
-    ["jobs", "notify"],
+    ["jobs", "notify", "shutdown"],
     ["status", "units", "maintenance", "reports"],
     ["view"],
     ["failover", "fencing", "run", "watch"],

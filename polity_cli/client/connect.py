@@ -152,6 +152,12 @@ class Dialer:
     def is_disk_hung(self, settings: Settings, limit_s: float) -> bool:
         return disks.is_hung(settings.state_dir, limit_s)
 
+    def is_shutting_down(self, limit_s: float = 1.0) -> bool | None:
+        """Return whether this machine is shutting down, or None if systemd does not answer in time."""
+        from polity_cli.system import systemd  # noqa: PLC0415 - `subprocess` would slow down every election
+
+        return systemd.is_running() and systemd.is_shutting_down(limit_s)
+
     def ask_agents(
         self,
         settings: Settings,

@@ -1,6 +1,6 @@
 """Asks who the voters are, and which of them answer."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from polity_cli.client import queries
@@ -34,6 +34,13 @@ def roll_call(
     return non_voters | queries.roll_call(
         session.voters, deadline=deadline, enough=expected.issubset, awaited=awaited & expected
     )
+
+
+def answering_voters(
+    session: Session, is_enough: Callable[[Collection[str]], bool], deadline: Deadline
+) -> set[str]:
+    """Return the nodes that answer as voters, as soon as `is_enough` accepts them."""
+    return set(queries.roll_call(session.voters, deadline=deadline, enough=is_enough))
 
 
 def _identify(session: Session, node: str, deadline: Deadline) -> Page | None:

@@ -149,6 +149,8 @@ class FailoverManager:
             if now_s >= due_s and self._learn_use(session, role):
                 return 0.0
             if now_s >= due_s and self._is_fit(role, session.node):
+                if self._client.dialer.is_shutting_down():
+                    return RETRY_S
                 with _minding_backlog(session):
                     self._perform(session, role, action)
                 return 0.0

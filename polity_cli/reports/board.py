@@ -19,17 +19,23 @@ from polity_cli.version import __version__
 from polity_cli.wire.report import (
     CLEAR,
     MOST_WORK,
+    QUORUM_ENDS,
     REPORT,
     STEADY_S,
     NodeReport,
     Origin,
     Phase,
+    ShutdownNotice,
+    ShutdownStage,
     WorkReport,
+    latest_kills,
 )
 
 _MOST_REMEMBERED = MOST_WORK // 2
 _MOST_LOST_QUORUMS = 10
 """For each role. That covers the terms that `polity log` shows by default."""
+_NOTICE_S = 10.0
+"""How long a `ShutdownNotice` lasts. A waiting voter repeats it sooner, even if its questions time out."""
 _RUNS_RETURN_S = 10.0
 """Runs connect to a restarted agent within this time. Until then their absence proves nothing."""
 
@@ -57,6 +63,8 @@ class ReportStore:
         self._remembered: dict[str, WorkReport] = {}
         self._found = NodeReport()
         self._log_level = ""
+        self._shutdown = ShutdownStage.NONE
+        self._quorum_notice_until_s = -inf
         self._inspected_s, self._pending_since_s = -inf, inf
 
     @property
@@ -105,12 +113,13 @@ class ReportStore:
         # A run tells only its own latest loss, and a `polity run` ends with it.
         later = [loss for loss in told.lost_quorums if loss not in old.lost_quorums]
         new = new._replace(lost_quorums=(*old.lost_quorums, *later)[-_MOST_LOST_QUORUMS:])
+        new = new._replace(kills=latest_kills(old.kills + told.kills), needs_quorum=False)
         if new.members:
             self._forget_former_roles(new)
         self._remembered[new.role] = new
         if len(self._remembered) > _MOST_REMEMBERED:
             del self._remembered[next(iter(self._remembered))]
-        if new.failure != old.failure or told.mounted_beside or later:
+        if new.failure != old.failure or told.mounted_beside or later or new.kills != old.kills:
             self.wake()
 
     def _forget_former_roles(self, tie: WorkReport) -> None:
@@ -140,13 +149,27 @@ class ReportStore:
         """Have the supervisors log at this level, also those that connect later."""
         with self._lock:
             self._log_level = level
-            for entry in self._entries.values():
-                self._reply_to(entry)
+            self._reply_to_all()
+
+    def announce_shutdown(self, stage: ShutdownStage) -> None:
+        """Show the stage in the report, and notify the services. Repeat this while the shutdown lasts."""
+        with self._lock:
+            if stage or self._shutdown:
+                self._shutdown = stage
+                self._reply_to_all()
+
+    def _reply_to_all(self) -> None:
+        for entry in self._entries.values():
+            self._reply_to(entry)
 
     def _reply_to(self, entry: _ReportEntry) -> None:
         reply: dict[str, object] = {"is_unfit": entry.is_unfit}
         if self._log_level and entry.work.origin == Origin.TIE:  # the log of any other run is its user's
             reply["log_level"] = self._log_level
+        if self._shutdown:
+            reply.update(shutdown=ShutdownNotice.NODE, shutdown_s=_NOTICE_S)
+        elif (left_s := self._quorum_notice_until_s - monotonic()) > 0:
+            reply.update(shutdown=ShutdownNotice.QUORUM, shutdown_s=left_s)
         entry.reply(reply)
 
     # For any node
@@ -159,6 +182,9 @@ class ReportStore:
         """`fresh_s` is how old the inspection may be. `roles` are those to list, by default all."""
         fresh_s, roles, now_s = question.get("fresh_s"), question.get("roles"), monotonic()
         with self._lock:
+            if question.get(QUORUM_ENDS) is True:
+                self._quorum_notice_until_s = now_s + _NOTICE_S
+                self._reply_to_all()
             is_stale = isinstance(fresh_s, int | float) and now_s - self._inspected_s > fresh_s
             if is_stale:
                 self._pending_since_s = min(self._pending_since_s, now_s)
@@ -172,6 +198,7 @@ class ReportStore:
         return self._found._replace(
             version=__version__,
             can_reload=True,
+            shutdown=self._shutdown,
             reloaded_at=self.reloaded_at,
             clock_at=time(),
             is_stale=is_stale,
@@ -191,6 +218,7 @@ class ReportStore:
                 failure=remembered.failure,
                 mounted_beside=remembered.mounted_beside,
                 lost_quorums=remembered.lost_quorums,
+                kills=remembered.kills,
             )
         for added in self._found.work:
             told = rest.pop(added.role, added)

@@ -24,6 +24,7 @@ from contextlib import AbstractContextManager, suppress
 from errno import ENOSPC
 from functools import partial
 from math import ceil
+from signal import SIGKILL
 
 from polity_cli.client.client import Client
 from polity_cli.client.drains import DrainWatch
@@ -65,6 +66,7 @@ from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
+from polity_cli.run.shutdown import check_no_shutdown
 from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
 from polity_cli.run.spread import priority_of
@@ -193,6 +195,8 @@ class Run:
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.has_lost_quorum:
             self._reporter.on_lost_quorum(held.tenure.term)
+            if ended.code == 128 + SIGKILL:
+                self._reporter.on_kill()
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
@@ -339,6 +343,8 @@ class Run:
         check_node = partial(self._check_node, session, policy)
         try:
             seat = self._waiter.choose_seat(session, self.job, priority, check_node)
+            if seat:
+                self._check_no_shutdown(ask_systemd=self.why_waiting is not None)
         except NotFit as error:
             self._leave_as_unfit(session, error)
             # An unfit run never stands, so no election tells it that it waits for a used slot.
@@ -362,6 +368,10 @@ class Run:
         deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
         self._work.check_fit(session, self.job)
+        self._check_no_shutdown(ask_systemd=False)
+
+    def _check_no_shutdown(self, *, ask_systemd: bool) -> None:
+        check_no_shutdown(self.job, self.node, self._reporter, self._client, ask_systemd=ask_systemd)
 
     def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
         """Raise Drained, unless this run is a step of work that the drain waits for (`nesting.py`)."""
@@ -604,6 +614,7 @@ class Run:
         try:
             check_fit(settings.failover_of(self._role), self.node, self._stop)
             self._work.check_fit(session, self.job)
+            self._check_no_shutdown(ask_systemd=True)
         except NotFit:
             self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
             self.held = None

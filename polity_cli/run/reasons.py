@@ -38,6 +38,7 @@ LOCK_LOST = "its work lock is lost: "
 
 # Why a supervisor has stopped healthy members.
 SHUTDOWN = "stopped for a shutdown or reboot"
+QUORUM_SHUTDOWN = f"{SHUTDOWN} of too many voters"
 BY_PERSON = "stopped by `systemctl stop`"
 CHANGED = "stopped for a changed line of `polity service add`"
 REMOVED = "ended by `polity service remove`"

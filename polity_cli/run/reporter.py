@@ -5,7 +5,9 @@ agent, and its work never waits for this connection.
 """
 
 import threading
+from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from time import monotonic, time
 from typing import Any
 
@@ -15,12 +17,12 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.run.job import Job
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.run.use import use_of
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
 from polity_cli.transport.questions import Body, decode, question
-from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, WorkReport
+from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, ShutdownNotice, WorkReport
 from polity_cli.wire.ties import Findings
 
 _RECONNECT_S = 3.0
@@ -49,6 +51,16 @@ class Reporter:
         self._has_thread = False
         self._unconfirmed_term = 0
         self._closed = Stop()
+        self._shutdown: tuple[ShutdownNotice | None, float] = (None, inf)
+        self.on_shutdown: Callable[[], object] = lambda: None
+        """Called when a shutdown notice arrives or is withdrawn. It must not block."""
+
+    def shutdown_notice(self) -> tuple[ShutdownNotice | None, float]:
+        """Return the notice that is in force, if any, and when it expires, by `boottime_s`."""
+        notice, until_s = self._shutdown
+        if boottime_s() >= until_s:
+            return None, inf
+        return notice, until_s
 
     @property
     def is_unfit(self) -> bool:
@@ -144,6 +156,10 @@ class Reporter:
         self._unconfirmed_term = term
         self.describe(lost_quorums=(LostQuorum(term, int(time())).text,))
 
+    def on_kill(self) -> None:
+        """Report that the command was killed at a time when no voter could log it."""
+        self.describe(kills=(str(int(time())),))
+
     def judge_start(self, *, is_excused: bool) -> None:
         """Say whether the coming end counts as a failed start, where the phases do not tell."""
         with self._lock:
@@ -180,7 +196,14 @@ class Reporter:
                 continue
             searches = 1
             with suppress(OSError, ValueError):  # another thread has closed the link
-                link.wait(_WITHOUT_AGENT_S)
+                self._listen(link)
+
+    def _listen(self, link: AgentLink) -> None:
+        """Handle each reply as it arrives, until the link is closed."""
+        while link.is_open and not self._closed.is_set():
+            link.wait(_WITHOUT_AGENT_S)
+            with self._lock:
+                self._poll_link()
 
     def _reconnect(self) -> AgentLink | None:
         """Connect unless the link is open, and return a new link. A call to Serf must not hold the lock."""
@@ -222,6 +245,18 @@ class Reporter:
             )
             logger.debug("%s: %s failed start or fault on this node", self._work.role, verdict)
         self._is_unfit = is_unfit
+        self._take_shutdown_notice(answer)
+
+    def _take_shutdown_notice(self, answer: Body) -> None:
+        previous, _ = self.shutdown_notice()
+        notice = next((known for known in ShutdownNotice if known == answer.get("shutdown")), None)
+        lasts_s = answer.get("shutdown_s")
+        if notice is not None and isinstance(lasts_s, float):
+            self._shutdown = (notice, boottime_s() + lasts_s)
+        else:
+            self._shutdown = (None, inf)
+        if notice is not previous:
+            self.on_shutdown()
 
     def _send(self) -> None:
         """Send the whole report, if the link is open. The caller has the lock."""

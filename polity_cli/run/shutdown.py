@@ -1,11 +1,18 @@
-"""Tells a shutdown of the machine from any other SIGTERM."""
+"""What a run does when its machine shuts down: it takes nothing over, and logs why it has stopped."""
 
 import signal
 
+from polity_cli.client.client import Client
 from polity_cli.run import reasons
+from polity_cli.run.job import Job
+from polity_cli.run.only_if import check_failed
+from polity_cli.run.reporter import Reporter
+from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended
 from polity_cli.system import systemd
+from polity_cli.wire.report import ShutdownNotice
 
+SHUTDOWN_HINT = "it becomes a standby again after the shutdown"
 _ASK_S = 1.0
 """The role is given back only after systemd's answer, which usually takes milliseconds."""
 
@@ -14,3 +21,18 @@ def with_stop_cause(ended: Ended) -> Ended:
     if ended.stopped_by == signal.SIGTERM and systemd.is_running() and systemd.is_shutting_down(_ASK_S):
         return ended._replace(stop_cause=reasons.stopped_at_shutdown(ended.code))
     return ended
+
+
+def check_no_shutdown(job: Job, node: str, reporter: Reporter, client: Client, *, ask_systemd: bool) -> None:
+    """Raise NotFit if a service must not start because of a shutdown. Shutdown scripts may still take locks.
+
+    `ask_systemd` covers a node without an agent, and a notice that is still on its way. It starts a process,
+    which the library does not do in its caller's program.
+    """
+    if not is_service(job):
+        return
+    notice, _ = reporter.shutdown_notice()
+    if notice is None and ask_systemd and not job.is_block and client.dialer.is_shutting_down():
+        notice = ShutdownNotice.NODE
+    if notice is not None:
+        raise check_failed(f"{node} does not take over {job.role}: {notice.text}", notice.text, SHUTDOWN_HINT)

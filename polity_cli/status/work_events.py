@@ -22,9 +22,10 @@ from polity_cli.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.status.judge_nodes import duration
 from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
-from polity_cli.wire.report import LostQuorum, NodeReport
+from polity_cli.wire.report import LostQuorum, NodeReport, latest_kills
 
 _SHOWN = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
+_CLOCK_ERROR_S = 1
 _LOST_QUORUM = "stopped the work, because this node reached no quorum"
 
 
@@ -86,10 +87,15 @@ def events_in(log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
 def _reported_kills(reports: Mapping[str, NodeReport], logged: Sequence[WorkEvent]) -> Iterator[WorkEvent]:
     """Yield the kills that are in the reports, but not among the `logged` events."""
     for node, report in reports.items():
-        kills = [event.at for event in logged if event.node == node and event.text == reasons.WORK_KILLED]
+        times: set[int] = set()
         for work in report.work:
-            if work.killed_at and work.killed_at > max(kills, default=0) + 1:  # clocks tick apart
-                yield WorkEvent(work.killed_at, node, reasons.WORK_KILLED)
+            times.update(map(int, latest_kills([*work.kills, str(work.killed_at)])))
+        for event in logged:
+            if event.node == node and event.text == reasons.WORK_KILLED:
+                # The voters record a kill when the lock is released, which may be much later.
+                times.discard(max((at for at in times if at <= event.at + _CLOCK_ERROR_S), default=0))
+        for at in sorted(times):
+            yield WorkEvent(at, node, reasons.WORK_KILLED)
 
 
 def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:

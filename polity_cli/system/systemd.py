@@ -74,6 +74,7 @@ class UnitResult(StrEnum):
 
     SUCCESS = "success"
     TIMEOUT = "timeout"
+    SIGNAL = "signal"
     EXEC_CONDITION = "exec-condition"
 
 
@@ -103,12 +104,12 @@ def is_running() -> bool:
     return os.path.isdir("/run/systemd/system")
 
 
-def is_shutting_down(timeout_s: float = _TIMEOUT_S) -> bool:
-    """Return whether systemd says that the machine shuts down."""
+def is_shutting_down(timeout_s: float = _TIMEOUT_S) -> bool | None:
+    """Return whether the machine is shutting down, or None if systemd does not answer."""
     with suppress(Unfit):
         output = run("systemctl", "show", "--property=Id,Job", "--", "shutdown.target", timeout_s=timeout_s)
         return bool(_parse_state(output, ["Job"])["Job"])
-    return False
+    return None
 
 
 def find_unit(name: str) -> Unit | None:

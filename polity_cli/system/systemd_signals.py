@@ -34,6 +34,7 @@ class SignalKind(Enum):
     UNIT_STATE = auto()
     MAIN_PID = auto()
     JOB_QUEUED = auto()
+    SHUTDOWN_QUEUED = auto()
     RELOADED = auto()
     """Also follows each new connection, because signals may have been missed."""
 
@@ -118,6 +119,8 @@ def _signals_in(stream: BinaryIO) -> Iterator[Signal]:
                 yield Signal(SignalKind.MAIN_PID, unit, pid[1])
         elif b"JobNew\0" in fields:
             yield Signal(SignalKind.JOB_QUEUED)
+            if body.endswith(b"shutdown.target\0"):
+                yield Signal(SignalKind.SHUTDOWN_QUEUED)
         elif b"Reloading\0" in fields and body == _FALSE:
             yield Signal(SignalKind.RELOADED)
 

@@ -7,7 +7,7 @@ not know, and takes the default for a value of the wrong type or size.
 """
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -15,6 +15,8 @@ from polity_cli.system.disks import HUNG_S
 
 REPORT, TELL, CLEAR = "report", "tell", "clear"
 """The topics of `transport/questions.py`: to read a report, to add to it, and to remove a role from it."""
+QUORUM_ENDS = "quorum_ends"
+"""A key in a REPORT question. With it, a voter that is shutting down asks the node to stop its services."""
 STEADY_S = 5.0
 """A start has succeeded once the service has been up this long. Most servers read their files sooner."""
 LONGEST_START_S = 600
@@ -25,6 +27,7 @@ _LOW_BYTES = 1 << 30
 """A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
 _LONGEST_TEXT = 400
 _MOST_MEMBERS = 64
+_MOST_KILLS = 20
 _LARGEST = 2**63
 _LAST_TIME = 2e11
 """`datetime` ends soon after."""
@@ -59,6 +62,30 @@ class Phase(StrEnum):
     """A person has stopped a member of the tie."""
     ENDED = "ended"
     """No run is left on the node."""
+
+
+class ShutdownStage(StrEnum):
+    """How far the shutdown of a machine has progressed."""
+
+    NONE = ""
+    STOPPING_UNITS = "units"
+    """systemd is stopping the services and jobs, which it does before it stops the agent."""
+    STOPPING_AGENT = "agent"
+
+
+class ShutdownNotice(StrEnum):
+    """What an agent tells its services about a shutdown. A notice expires unless the agent repeats it."""
+
+    NODE = "node"
+    """This machine is shutting down."""
+    QUORUM = "quorum"
+    """So many other machines are shutting down that the quorum is about to be lost."""
+
+    @property
+    def text(self) -> str:
+        if self is ShutdownNotice.NODE:
+            return "the node is shutting down"
+        return "too many voters are shutting down"
 
 
 class LostQuorum(NamedTuple):
@@ -166,6 +193,10 @@ class WorkReport(NamedTuple):
     """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
     killed_at: int = 0
     """When this supervisor last had to kill its work."""
+    kills: tuple[str, ...] = ()
+    """When the service was killed on this node, including earlier boots. Read it with `latest_kills`."""
+    needs_quorum: bool = False
+    """Whether voters that shut down should wait for this supervisor."""
     lost_quorums: tuple[str, ...] = ()
     """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
     can_reload: bool = False
@@ -218,6 +249,8 @@ class NodeReport(NamedTuple):
     work: tuple[WorkReport, ...] = ()
     can_reload: bool = False
     """Whether the agent is of a version whose supervisors can replace themselves."""
+    shutdown: str = ""
+    """A `ShutdownStage`."""
     reloaded_at: float = 0.0
     """When the agent began its latest successful reload; 0 if it has had none."""
 
@@ -277,6 +310,12 @@ def options_of(work: WorkReport) -> dict[str, OptionValue]:
         digest, _, text = value.partition(" ")
         options[name] = OptionValue(digest, text)
     return options
+
+
+def latest_kills(times: Iterable[str]) -> tuple[str, ...]:
+    """Return the latest of these Unix times, oldest first, without duplicates and invalid entries."""
+    valid = [text for text in set(times) if text.isdecimal() and 0 < float(text) < _LAST_TIME]
+    return tuple(sorted(valid, key=float)[-_MOST_KILLS:])
 
 
 def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:

@@ -25,6 +25,9 @@ class SimDialer(Dialer):
     def is_disk_hung(self, settings, limit_s):
         return False
 
+    def is_shutting_down(self, limit_s=1.0):
+        return False
+
     def ask_agents(self, settings, serf, agent, nodes, message, deadline):
         return iter(())
 

@@ -7,7 +7,7 @@ from polity_cli.consensus.tenure import PAUSED, Tenure, leased_claim
 from polity_cli.run import reasons
 from polity_cli.run.work import Ended
 from polity_cli.status.blocks import BlockedPeriod, blocks_in
-from polity_cli.status.work_events import lost_quorums
+from polity_cli.status.work_events import WorkEvent, _reported_kills, lost_quorums
 from polity_cli.wire.report import NodeReport, WorkReport
 
 NOW = 1000
@@ -95,3 +95,12 @@ def test_a_lost_quorum_shows_within_the_term_of_the_node_that_reports_it(node, t
 )
 def test_only_silence_counts_as_a_lost_quorum(lost, is_quorum):
     assert Ended(122, lost).has_lost_quorum == is_quorum
+
+
+@pytest.mark.parametrize(
+    ("logged_at", "shown"), [([], [100, 200, 300]), ([250], [100, 300]), ([99, 900], [200])]
+)
+def test_every_kill_is_shown_once(logged_at, shown):
+    work = WorkReport("db", kills=("100", "200", "300", "soon", "9" * 400), killed_at=300)
+    logged = [WorkEvent(at, "n1", reasons.WORK_KILLED) for at in logged_at]
+    assert [event.at for event in _reported_kills({"n1": NodeReport(work=(work,))}, logged)] == shown

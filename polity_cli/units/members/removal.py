@@ -20,7 +20,7 @@ from polity_cli.units.definition import is_mount
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.states import was_main_killed
+from polity_cli.units.members.states import has_main_ended_first, time_of, was_main_killed
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.members.unit_watcher import pause_since
 
@@ -223,10 +223,24 @@ class Removal:
 
     def _note_timeouts(self, states: dict[str, State]) -> None:
         for name, state in states.items():
+            if name not in self._within_time and _was_killed_in_earlier_stop(state):
+                self._has_systemd_killed = True
             if state["Result"] != UnitResult.TIMEOUT:
                 self._within_time.add(name)
             elif name in self._within_time and _was_killed_after_timeout(state):
                 self._has_systemd_killed = True
+
+
+def _was_killed_in_earlier_stop(state: State) -> bool:
+    """Return whether a running service was killed by `systemctl stop`, a shutdown or `last_resort.sh`."""
+    if state["Result"] not in (UnitResult.TIMEOUT, UnitResult.SIGNAL):
+        return False
+    was_up = time_of(state, "ActiveExit") > time_of(state, "InactiveExit")
+    if not was_up or has_main_ended_first(state):
+        return False
+    if state["Result"] == UnitResult.TIMEOUT:
+        return _was_killed_after_timeout(state)
+    return was_main_killed(state)
 
 
 def _was_killed_after_timeout(state: State) -> bool:

@@ -37,6 +37,7 @@ class NodeParts(NamedTuple):
     notify: Callable[[str], None]
     ending: Stop
     """Asks the supervisor to end."""
+    kill_log_file: str
     options: tuple[str, ...] = ()
     """The line in force, as the node's report has it."""
     change: PendingChange | None = None

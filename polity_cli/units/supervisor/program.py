@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from functools import partial
 
 from polity_cli.client.client import Client
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import Job
@@ -64,6 +65,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             waker=waker,
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
+            kill_log_file=file_of(client.settings.state_dir, "service", job.role, "kills"),
             options=described(line.shared_options()),
             change=control.own_change(),
         )

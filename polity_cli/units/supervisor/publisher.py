@@ -172,6 +172,7 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     jobs = snapshot.jobs if is_at_work and snapshot else {}
     fields: dict[str, object] = {
         "is_unit_stopping": "stop" in jobs.values(),
+        "needs_quorum": _needs_quorum(decision.state.mode, facts),
         "is_pinned": not decision.timers.has_deadline,
         "lock_term": decision.state.lock_term if is_at_work else 0,
         "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
@@ -184,6 +185,13 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     if facts.role.lease is not None:
         fields["term"] = facts.role.lease.tenure.term
     return fields
+
+
+def _needs_quorum(mode: Mode, facts: Facts) -> bool:
+    """Return whether a voter that shuts down should wait. A standby counts: it may be about to start."""
+    if mode is Mode.BLOCKED:
+        return not facts.members.stop.is_stuck
+    return mode not in (Mode.UNFIT, Mode.STOPPED, Mode.PINNED, Mode.ADOPTING, Mode.LET_GO, Mode.ENDED)
 
 
 def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:

@@ -7,10 +7,11 @@ exception ends the process, so that systemd ends the units.
 from contextlib import closing
 from functools import partial
 from logging import INFO
-from time import monotonic, time
+from time import monotonic
 from typing import assert_never
 
 from polity_cli.errors import Unfit
+from polity_cli.run.shutdown import SHUTDOWN_HINT
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -24,6 +25,7 @@ from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.errands import BackgroundTasks, Task
 from polity_cli.units.supervisor.fitness import EligibilityChecker, trouble_of
 from polity_cli.units.supervisor.inheritance import HandoverState
+from polity_cli.units.supervisor.kill_log import KillLog
 from polity_cli.units.supervisor.leases import set_deadline
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.publisher import StatusPublisher
@@ -37,7 +39,7 @@ from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.tie_run import ServiceRun
 from polity_cli.units.supervisor.timers import TimerSetter
-from polity_cli.wire.report import Phase
+from polity_cli.wire.report import Phase, ShutdownNotice
 
 _WITH_MEMBERS = (Mode.RUNNING, Mode.PINNED, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
 
@@ -47,6 +49,8 @@ class Supervisor:
         self._node = node
         self._publisher = StatusPublisher(node)
         self._reporter = self._publisher.reporter
+        self._reporter.on_shutdown = node.waker.wake
+        self._kill_log = KillLog(node, self._reporter)
         self._custody = WorkLockManager(node, DoubleMounts(node, self._reporter))
         self._role = RoleKeeper(node, partial(ServiceRun, node, self._reporter, self._custody))
         self._timers = TimerSetter(node, self._custody)
@@ -70,13 +74,15 @@ class Supervisor:
         with node.ending.waking(node.waker.wake), closing(self._reporter), closing(self._role):
             node.upkeep.begin(self._publisher.on_findings, node.ending)
             self._begin(inherited, adopts=adopts)
+            self._kill_log.load()
             while (decision := self._step()).state.mode is not Mode.ENDED:
                 self._checks.sleep_until(decision.wake_s)
             self._finish()
 
     def _step(self) -> Decision:
-        facts = self._observe()
-        decision = decide(self._state, facts)
+        shutdown, expires_s = self._reporter.shutdown_notice()
+        facts = self._observe(shutdown)
+        decision = decide(self._state, facts).waking_by(expires_s)
         for remark in decision.remarks:
             logger.log(remark.level, "%s", remark.text)
         self._enter(decision.state)
@@ -109,6 +115,7 @@ class Supervisor:
             node.in_background("connect", connect)
 
     def _finish(self) -> None:
+        self._kill_log.flush()
         ended = self._state.stopping.ended
         if not ended.may_run_on:
             self._node.group.tidy_up()
@@ -120,11 +127,11 @@ class Supervisor:
 
     # Observe
 
-    def _observe(self) -> Facts:
+    def _observe(self, shutdown: ShutdownNotice | None) -> Facts:
         """Gather the facts. Those that may take a moment come first, so that the deadlines are current."""
         node = self._node
         self._errands.collect()
-        trouble = self._trouble()
+        trouble = self._trouble(shutdown)
         pending = self._succession.pending()
         members = node.group.facts()
         lock = self._custody.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
@@ -145,12 +152,15 @@ class Supervisor:
             pending=pending,
             checks=self._checks.facts,
             change=self._change.facts(),
+            shutdown=shutdown,
         )
 
-    def _trouble(self) -> EligibilityProblem | None:
+    def _trouble(self, shutdown: ShutdownNotice | None) -> EligibilityProblem | None:
         """Return what has failed with the members here, or else what would keep them from starting."""
         if self._state.mode in _WITH_MEMBERS:
             return trouble_of(self._error) if self._error else self._storage.trouble()
+        if shutdown is not None:
+            return EligibilityProblem(shutdown.text, SHUTDOWN_HINT, is_excused=True)
         if trouble := self._fitness.check(is_adopting=self._adoption is not None):
             return trouble
         if (
@@ -195,7 +205,7 @@ class Supervisor:
         removal = self._node.group.removal
         if removal is not None and removal.has_killed and not self._custody.has_killed:
             self._custody.has_killed = True
-            self._reporter.describe(killed_at=int(time()))
+            self._kill_log.record()
 
     def _answer(self, decision: Decision) -> None:
         if decision.answer is not None:

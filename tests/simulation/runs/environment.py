@@ -69,6 +69,7 @@ _SIMULATED = (
     "reports",
     "view",
     "run",
+    "shutdown",
     "status",
     "system",
     "transport",

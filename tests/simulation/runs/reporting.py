@@ -89,6 +89,7 @@ class _RunLink:
         self._boards, self._node, self._board = boards, node, boards.get(node)
         self._replies, self._ends = [], ExitStack()
         self._tell = self._board and self._ends.enter_context(self._board.connection())
+        self._listener = None
         current().threads.append(self)
 
     @property
@@ -96,7 +97,12 @@ class _RunLink:
         return self._board is not None and self._boards.get(self._node) is self._board
 
     def ask(self, data, nodes):
-        self._tell(decode(data.removeprefix(QUESTION)), self._replies.append)
+        self._tell(decode(data.removeprefix(QUESTION)), self._on_reply)
+
+    def _on_reply(self, reply):
+        self._replies.append(reply)
+        if self._listener is not None:
+            self._listener.wake()
 
     def next(self):
         return (1, self._node, encode(self._replies.pop(0))) if self._replies else None
@@ -111,7 +117,11 @@ class _RunLink:
         return -1
 
     def wait(self, timeout_s):
-        pass
+        """Sleep in short steps, because nothing announces the end of the agent here."""
+        if not self._replies:
+            self._listener = current()
+            current().sleep(min(timeout_s, 3.0))
+            self._listener = None
 
     def notice_hang_up(self):
         pass

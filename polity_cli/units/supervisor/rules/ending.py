@@ -31,6 +31,7 @@ from polity_cli.wire.report import STEADY_S, Phase
 ASKED = Ended(0, stopped_by=signal.SIGTERM)
 """The end of work that a person or a shutdown has stopped. It is not finished."""
 FOR_NEW_LINE = ASKED._replace(stop_cause=reasons.CHANGED)
+FOR_QUORUM_SHUTDOWN = ASKED._replace(stop_cause=reasons.QUORUM_SHUTDOWN)
 FOR_PAUSE = Ended(ROLE_LOST, lost="its pin has ended, and it is paused")
 _WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)
 SLOW_STOP_S = 90.0

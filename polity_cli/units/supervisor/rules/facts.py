@@ -9,6 +9,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members.duty import MemberFacts
 from polity_cli.units.supervisor.orders import AnyOrder
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Timers
+from polity_cli.wire.report import ShutdownNotice
 
 
 class LeaseFacts(NamedTuple):
@@ -133,6 +134,7 @@ class Facts(NamedTuple):
     pending: OrderFacts | None
     checks: CheckFacts
     change: ChangeFacts | None
+    shutdown: ShutdownNotice | None = None
 
     @property
     def leases(self) -> tuple[LeaseFacts, LeaseFacts]:

@@ -28,7 +28,7 @@ from polity_cli.units.supervisor.rules.decision import (
     Transition,
 )
 from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
-from polity_cli.wire.report import Phase
+from polity_cli.wire.report import Phase, ShutdownNotice
 
 _TIMERS_POLL_S = 0.02
 """How often to check whether the addresses are renewed, and to repeat what systemd has refused."""
@@ -76,10 +76,18 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     if step.end is not None:
         state = state._replace(readiness=_readiness(state.readiness, step, facts))
         return ending.fail(state, facts, step.end.why)
+    # When its own node shuts down, systemd stops the service, in order with the other units.
+    if facts.shutdown is ShutdownNotice.QUORUM:
+        why = facts.shutdown.text
+        line = LogLine(WARNING, f"stopping {facts.definition.text} while there is still a quorum: {why}")
+        return ending.stop_work(state, facts, ending.FOR_QUORUM_SHUTDOWN, why, line)
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
     decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
     decision = decision._replace(rolls_back=rollback_cause)
+    if facts.shutdown is ShutdownNotice.NODE:
+        # A server that is saving its data fails its health check, and would be killed for that.
+        decision = decision._replace(checking=None)
     snapshot = facts.members.snapshot
     if snapshot is not None and starts.is_stopped_for_job(step.progress, snapshot):
         decision = decision._replace(

@@ -149,6 +149,7 @@ class Program:
                 waker=self.waker,
                 notify=self._notify,
                 ending=self.ending,
+                kill_log_file=f"{environment.folder}/{machine.node}.kills",
                 change=machine.change,
             )
             Supervisor(node).serve(inherited, adopts=adopts)

@@ -1,0 +1,142 @@
+"""The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed."""
+
+from collections.abc import Callable, Collection
+from time import monotonic
+
+from polity_cli.client.client import Client
+from polity_cli.client.electorate import answering_voters
+from polity_cli.client.reports import alive_nodes
+from polity_cli.client.session import Session
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.errors import PolityError
+from polity_cli.reports.board import ReportStore
+from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.systemd_signals import Signal, SignalKind
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.report import QUORUM_ENDS, REPORT, NodeReport, ShutdownStage
+
+_POLL_S = 0.5
+_POLL_PER_NODE_S = 0.03
+"""Every waiting voter asks every node, so a large cluster polls less often."""
+_SYSTEMD_LIMIT_S = 5.0
+_EXTEND_TIMEOUT_S = 90
+"""systemd still kills an agent that hangs for this long during the wait."""
+
+
+class ShutdownCoordinator:
+    """Follows the shutdown of this machine. `notify` sends a state to systemd, see sd_notify(3)."""
+
+    def __init__(self, client: Client, reports: ReportStore, notify: Callable[[str], None]) -> None:
+        self._client = client
+        self._reports = reports
+        self._notify = notify
+        self._changed = Stop()
+        self._is_shutting_down = False
+        self._leaving: set[str] = set()
+        """The voters whose latest answer announced a shutdown."""
+        self._poll_s = _POLL_S
+
+    def on_systemd_signal(self, signal: Signal) -> None:
+        if signal.kind is SignalKind.SHUTDOWN_QUEUED:
+            self._changed.set()
+
+    def run(self, terminated: Stop, abort: Stop) -> None:
+        """Return when the agent may exit: after `terminated` is set, and at the latest at `abort`."""
+        self._changed = Stop(terminated)
+        while not terminated.is_set():
+            if self._is_shutting_down:
+                terminated.wait(_POLL_S)
+            else:
+                self._changed.wait()
+            self._changed = Stop(terminated)
+            if not terminated.is_set():
+                self._ask_systemd(ShutdownStage.STOPPING_UNITS)
+        if abort.is_set():
+            return
+        self._ask_systemd(ShutdownStage.STOPPING_AGENT)
+        self._hold_quorum(abort)
+
+    def _ask_systemd(self, stage: ShutdownStage) -> None:
+        """Find out whether the machine is shutting down, and announce the result."""
+        # The SIGTERM for the agent goes to its whole control group, and may kill one call of `systemctl`.
+        for _ in range(2):
+            answer = self._client.dialer.is_shutting_down(_SYSTEMD_LIMIT_S)
+            if answer is not None:
+                self._is_shutting_down = answer
+                break
+        self._reports.announce_shutdown(stage if self._is_shutting_down else ShutdownStage.NONE)
+
+    def _hold_quorum(self, abort: Stop) -> None:
+        hold = QuorumHold(monotonic())
+        shown = ""
+        while self._is_shutting_down and (awaited := self._poll(hold, abort)):
+            if hold.is_over_limit(monotonic()):
+                logger.error(
+                    "shutting down after waiting %g s for %s; services that still run there will be killed",
+                    LIMIT_S,
+                    awaited,
+                )
+                return
+            status = f"the quorum needs this node, so its shutdown waits for services on {awaited} to stop"
+            if status != shown:
+                logger.info("%s", status)
+                shown = status
+            self._notify(f"EXTEND_TIMEOUT_USEC={_EXTEND_TIMEOUT_S * 10**6}\nSTATUS={status}")
+            if abort.wait(self._poll_s):
+                return
+            self._ask_systemd(ShutdownStage.STOPPING_AGENT)
+
+    def _poll(self, hold: QuorumHold, abort: Stop) -> str:
+        """Return the names of the nodes to wait for, or "" if this voter may leave."""
+        try:
+            with self._client.session(abort, ANSWER_S) as session:
+                return ", ".join(self._awaited_nodes(session, hold))
+        except (PolityError, OSError) as error:
+            logger.debug("shutdown: cannot ask the other nodes: %s", error)
+            return "other nodes" if hold.is_vote_needed(None, monotonic()) else ""
+
+    def _awaited_nodes(self, session: Session, hold: QuorumHold) -> list[str]:
+        electorate = session.electorate_of_ledger()
+        if electorate is None or all(voter.node != session.node for voter in electorate.voters):
+            return []
+        alive = set(alive_nodes(session))
+        self._poll_s = max(_POLL_S, _POLL_PER_NODE_S * len(alive))
+        census = self._count_voters(session, electorate, alive)
+        if not hold.is_vote_needed(census, monotonic()):
+            return []
+        alive |= census.staying | census.leaving
+        question = {QUORUM_ENDS: hold.must_stop_services(census, monotonic())}
+        answers = session.ask_agents(alive, REPORT, question, Deadline(ANSWER_S))
+        reports = {node: NodeReport.of(answer) for node, answer in answers}
+        return hold.awaited_nodes(alive, reports, monotonic())
+
+    def _count_voters(self, session: Session, electorate: Electorate, alive: set[str]) -> VoterCensus:
+        """Ask the other voters, but only until those that stay are a quorum."""
+        others = {voter.node for voter in electorate.voters} - {session.node}
+        census = VoterCensus(electorate, staying=set(), leaving={session.node}, silent=others & alive)
+        if not census.is_quorum(alive) and not self._leaving:
+            return census  # a node that is already isolated must not wait for timeouts
+        for node, answer in session.ask_agents(others, REPORT, {"roles": []}, Deadline(ANSWER_S)):
+            census.silent.discard(node)
+            if NodeReport.of(answer).shutdown:
+                census.leaving.add(node)
+                self._leaving.add(node)
+            else:
+                census.staying.add(node)
+                self._leaving.discard(node)
+            if census.is_quorum(census.staying):
+                return census
+
+        # A voter gives no report if it runs as a hook, or if a firewall blocks direct connections.
+        unknown = census.silent - self._leaving
+
+        def is_enough(nodes: Collection[str]) -> bool:
+            return unknown.issubset(nodes) or census.is_quorum(census.staying | unknown.intersection(nodes))
+
+        if unknown:
+            census.staying.update(unknown & answering_voters(session, is_enough, Deadline(ANSWER_S)))
+            census.silent.difference_update(census.staying)
+        return census

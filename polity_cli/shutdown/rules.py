@@ -1,0 +1,85 @@
+"""Decides how long a voter keeps voting while its machine shuts down. There is no clock or I/O here."""
+
+from collections.abc import Collection, Mapping
+from math import inf
+from typing import NamedTuple
+
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.uses import Kind
+from polity_cli.wire.report import NodeReport, Phase, ShutdownStage, WorkReport
+
+LIMIT_S = 600.0
+"""The longest wait. It is well below the 30 minutes after which systemd forces a power-off."""
+AGENT_RESTART_S = 8.0
+"""A silent voter gets this long to return before it counts as gone. systemd restarts an agent after 5 s."""
+STRAGGLER_S = 15.0
+"""How long to wait for a silent node, and for the shutdown of a node whose services take no stop requests."""
+
+
+class VoterCensus(NamedTuple):
+    """The voters' nodes by their state. A `silent` voter is alive according to Serf, but has not answered."""
+
+    electorate: Electorate
+    staying: set[str]
+    leaving: set[str]
+    silent: set[str]
+
+    def is_quorum(self, nodes: Collection[str]) -> bool:
+        return self.electorate.is_quorum(
+            [enrolled.voter for enrolled in self.electorate.voters if enrolled.node in nodes]
+        )
+
+
+class QuorumHold:
+    """The state of one voter's wait, which began at `began_s`."""
+
+    def __init__(self, began_s: float) -> None:
+        self._began_s = began_s
+        self._quorum_seen_s = -inf
+        self._reports: dict[str, NodeReport] = {}
+        self._heard_s: dict[str, float] = {}
+
+    def is_over_limit(self, now_s: float) -> bool:
+        return now_s >= self._began_s + LIMIT_S
+
+    def is_vote_needed(self, census: VoterCensus | None, now_s: float) -> bool:
+        """Return whether there is a quorum that depends on leaving voters. `census` is None if unknown."""
+        if census is not None:
+            if census.is_quorum(census.staying):
+                return False
+            if census.is_quorum(census.staying | census.leaving):
+                self._quorum_seen_s = now_s
+            elif not census.is_quorum(census.staying | census.leaving | census.silent):
+                return False
+        return now_s < self._quorum_seen_s + AGENT_RESTART_S
+
+    def must_stop_services(self, census: VoterCensus, now_s: float) -> bool:
+        """Return whether the loss of the quorum is certain enough to stop healthy services."""
+        may_recover = census.is_quorum(census.staying | census.silent)
+        return not may_recover or now_s >= self._began_s + AGENT_RESTART_S
+
+    def awaited_nodes(
+        self, alive: Collection[str], reports: Mapping[str, NodeReport], now_s: float
+    ) -> list[str]:
+        """Record the latest reports, and return the nodes that may still need the quorum."""
+        self._reports.update(reports)
+        self._heard_s.update(dict.fromkeys(reports, now_s))
+        return [node for node in sorted(alive) if self._is_awaited(node, now_s)]
+
+    def _is_awaited(self, node: str, now_s: float) -> bool:
+        if now_s >= self._heard_s.get(node, self._began_s) + STRAGGLER_S:
+            return False
+        report = self._reports.get(node)
+        if report is None or report.shutdown == ShutdownStage.STOPPING_UNITS:
+            return True
+        return any(self._needs_quorum(work, now_s) for work in report.work)
+
+    def _needs_quorum(self, work: WorkReport, now_s: float) -> bool:
+        if not work.is_running:
+            # The phase is empty for a few seconds after an agent has restarted, until its runs reconnect.
+            return work.kind == Kind.SERVICE and not work.phase
+        if work.needs_quorum or work.is_unit_stopping or work.phase == Phase.STOPPING:
+            return True
+        # `polity run`, Python programs and older supervisors stop only when their own node shuts down.
+        is_active = work.phase in (Phase.STARTING, Phase.UP)
+        return is_active and not work.is_pinned and now_s < self._began_s + STRAGGLER_S

@@ -1,0 +1,137 @@
+"""Simulated shutdowns of one node and of a whole site. `shutdowns.py` lists the claims."""
+
+from itertools import permutations
+
+import pytest
+
+from polity_cli.reports import board
+from polity_cli.reports.board import ReportStore
+from polity_cli.run import lifecycle
+from polity_cli.run.job import HealthCheck
+from polity_cli.run.reporter import Reporter
+from polity_cli.shutdown import rules
+from polity_cli.shutdown.rules import QuorumHold
+from tests.judges.operation import Violation
+from tests.simulation.runs.plan import Incident
+from tests.simulation.runs.shutdowns import POWER_ON_S, SAVE_S, Power, crash, draw, play, script_of, shut_down
+from tests.simulation.runs.ties import Care
+
+NODES = ("n0", "n1", "n2")
+TOGETHER = script_of(*(shut_down(10, node) for node in NODES))
+ONE_REBOOT = script_of(shut_down(10, "n2"))
+VOTERS_ONLY = script_of(shut_down(10, "n1"), shut_down(12, "n2"))
+SLOW_STANDBY = script_of(shut_down(10, "n1", delay_s=40), shut_down(11, "n0"))
+CANCELLED = script_of(
+    shut_down(10, "n2"), shut_down(25, "n1"), Incident(40, "n1", Power.CANCEL), fences=("manual",)
+)
+NEVER_FINISHES = script_of(shut_down(10, "n1", delay_s=1000), shut_down(11, "n2"))
+
+
+@pytest.mark.parametrize("order", list(permutations(NODES)), ids="-".join)
+@pytest.mark.parametrize("gap_s", [0.001, 3, 8])
+@pytest.mark.release
+def test_all_nodes_power_off_in_any_order_without_a_kill(order, gap_s):
+    world = play(script_of(*(shut_down(10 + gap_s * turn, node) for turn, node in enumerate(order))))
+    assert world.exits.keys() == set(NODES)
+    assert max(world.exits.values()) < 60
+    assert world.starts[-1][1] > POWER_ON_S
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.release) for seed in range(3, 45))]
+)
+def test_random_shutdowns_with_cancellations_and_crashes(seed):
+    assert play(draw(seed)).exits
+
+
+def test_two_voters_that_leave_at_the_same_moment_both_wait():
+    world = play(TOGETHER._replace(fences=("watchdog",)))
+    assert min(world.exits.values()) > 10 + SAVE_S
+
+
+def test_a_mount_is_released_before_the_quorum_goes():
+    world = play(TOGETHER._replace(units=("data.mount", "db.service")))
+    assert not world.resets
+
+
+def test_a_failing_health_check_does_not_cut_the_stop_short():
+    health = HealthCheck("ping", interval_s=1, retries=2, start_period_s=1)
+    assert not play(TOGETHER._replace(health=health, fences=(None, None))).kills
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        ONE_REBOOT,
+        script_of(shut_down(10, "n1"), shut_down(10, "n2"), shape="5"),
+        script_of(shut_down(10, "n2"), Incident(30, "n1", Power.RESTART_AGENT, ("1",))),
+        script_of(Incident(10, "n1", Power.RESTART_AGENT, ("5",)), shut_down(10.5, "n2")),
+        script_of(shut_down(10, "n2"), shut_down(20, "n1", delay_s=20), Incident(30, "n1", Power.CANCEL)),
+        script_of(Incident(10, "n0", Care.PIN), shut_down(20, "n1"), shut_down(22, "n2")),
+    ],
+    ids=["one of three", "two of five", "agent restart", "reboot during a restart", "cancelled", "pinned"],
+)
+def test_the_service_keeps_running(script):
+    world = play(script)
+    assert not world.stops
+    assert world.exits["n2"] < 22 + rules.STRAGGLER_S
+
+
+def test_the_service_returns_after_a_cancelled_shutdown():
+    assert 40 < play(CANCELLED).starts[1][1] < 60
+
+
+def test_nothing_fails_over_to_a_standby_that_is_shutting_down():
+    assert play(SLOW_STANDBY).starts[1][1] > POWER_ON_S
+
+
+def test_a_kill_after_a_crash_of_the_waiting_voter_is_reported_after_the_next_boot():
+    world = play(script_of(shut_down(10, "n1"), shut_down(20, "n0"), shut_down(21, "n2"), crash(22, "n2")))
+    assert world.exits["n0"] < POWER_ON_S
+    assert world.reported_kills == ["n0"]
+
+
+def test_voters_do_not_wait_long_for_a_holder_that_has_crashed():
+    world = play(script_of(*TOGETHER.incidents, crash(15, "n0")))
+    assert max(world.exits.values()) < 45
+
+
+def test_the_wait_ends_at_its_limit(monkeypatch):
+    monkeypatch.setattr(rules, "LIMIT_S", 40)
+    assert 51 <= play(NEVER_FINISHES).exits["n2"] < 53
+
+
+def returning(value):
+    return lambda *_, **__: value
+
+
+BUGS = {
+    "voters do not wait": ("U1", TOGETHER, [(QuorumHold, "is_vote_needed", returning(False))]),
+    "voters do not announce": (
+        "U1",
+        TOGETHER._replace(fences=("watchdog",)),
+        [(ReportStore, "announce_shutdown", returning(None))],
+    ),
+    "holders are not asked": ("U1", VOTERS_ONLY, [(QuorumHold, "must_stop_services", returning(False))]),
+    "holders are not awaited": ("U1", VOTERS_ONLY, [(QuorumHold, "_needs_quorum", returning(False))]),
+    "standbys stay": (
+        "U2",
+        SLOW_STANDBY,
+        [
+            (Reporter, "_take_shutdown_notice", returning(None)),
+            (lifecycle, "check_no_shutdown", returning(None)),
+        ],
+    ),
+    "every voter waits": ("U3", ONE_REBOOT, [(QuorumHold, "is_vote_needed", returning(True))]),
+    "there is no limit": ("U4", NEVER_FINISHES, [(QuorumHold, "is_over_limit", returning(False))]),
+    "a request never expires": ("G4", CANCELLED, [(board, "_NOTICE_S", 1e6)]),
+}
+
+
+@pytest.mark.parametrize(("claim", "script", "patches"), BUGS.values(), ids=BUGS)
+def test_an_injected_bug_is_found(monkeypatch, claim, script, patches):
+    monkeypatch.setattr(rules, "LIMIT_S", 40)
+    for patch in patches:
+        monkeypatch.setattr(*patch)
+    with pytest.raises(Violation, match=f"^{claim}"):
+        play(script)
