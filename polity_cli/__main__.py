@@ -1,4 +1,4 @@
-"""`python -m polity_cli` is the command `polity`."""
+"""Runs the `polity` command for `python -m polity_cli`."""
 
 from polity_cli.cli.main import main
 

@@ -1,1 +1,1 @@
-"""Imported by processes that were started before an upgrade; see `successor.py`."""
+"""Exists only so that processes started before an upgrade can import it; see `successor.py`."""

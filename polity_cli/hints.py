@@ -1,10 +1,10 @@
-"""Hints that differ between a command, which has options, and a program, which has arguments."""
+"""Defines error hints with two wordings: one for command-line options, and one for library arguments."""
 
 
 class Hint(str):
-    """A hint in the words of the commands. `for_library` is the same hint for a program.
+    """A hint for the command line, with an alternative wording for library users in `for_library`.
 
-    Extend it with `+`, which keeps both texts. An f-string keeps only that of the commands.
+    Concatenate with `+`, which preserves both wordings. An f-string keeps only the command-line one.
     """
 
     for_library: str

@@ -1,4 +1,4 @@
-"""`polity-hook`: the event handler that a Serf agent starts for each query, user event and member event.
+"""Implements `polity-hook`, the handler that Serf starts for each query, user event and member event.
 
 Serf writes the payload to stdin, and sends everything from stdout *and* stderr as the answer. So `main`
 points both at /dev/null before anything can fail, and only the answer goes to a copy of the original stdout.
@@ -37,7 +37,7 @@ def main() -> NoReturn:
 
 
 def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
-    """Return whether a killed `polity run` has left a role behind that is due to be given back."""
+    """Return whether a killed `polity run` has abandoned a role that should now be released."""
     from polity_cli.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
 
     return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))

@@ -1,7 +1,7 @@
-"""Lets a `polity run` of an earlier version continue if polity is upgraded while it waits for its role.
+"""Lets a waiting `polity run` from an older version continue after an upgrade.
 
-Such a process imports this module when it has won the role. Its other modules do not fit the new ones, so it
-starts again from its command line, and the new version takes the role over.
+Such a process imports this module once it has won the role. The modules that it has already loaded are
+incompatible with the new ones, so it re-executes its command line, and the new version takes over the role.
 """
 
 import os

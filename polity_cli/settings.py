@@ -1,3 +1,3 @@
-"""Imported by processes that were started before an upgrade; see `successor.py`."""
+"""Exists only so that processes started before an upgrade can import it; see `successor.py`."""
 
 from polity_cli.config.settings import load as load

@@ -1,4 +1,4 @@
-"""The former name of `polity_cli.failover.hook_process`, for processes that were started before an upgrade.
+"""Keeps the old name of `polity_cli.failover.hook_process` working for processes that predate an upgrade.
 
 Such a process manages the roles of its node until the installed program changes. Then it imports `caretaker`
 and `settings` to check that the new version works, and replaces itself by running this module.

@@ -1,3 +1,3 @@
-"""The version of polity. The packages and `polity --version` take it from here."""
+"""Defines the version number that the packages and `polity --version` use."""
 
 __version__ = "0.4.0.dev0"

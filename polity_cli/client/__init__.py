@@ -1,1 +1,6 @@
-"""Asks the voters, and runs operations on them."""
+"""Sends requests to the voters: elections, transfers, queries and lease renewals.
+
+A process has one `Client` (`client.py`), and borrows a `Session` (`session.py`) from it for each task. In
+identifiers, `polity` is a cluster's ID, the `electorate` is its voter list, an `epoch` is a version of that
+list, and `founding` is bootstrapping. A `tenure` is the state of a role during one term.
+"""

@@ -1,4 +1,4 @@
-"""Where a node can be reached, by the member list of the local Serf agent."""
+"""Looks up the addresses and tags of nodes in the local Serf agent's member list."""
 
 from typing import NamedTuple
 

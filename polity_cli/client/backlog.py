@@ -1,7 +1,7 @@
-"""When to repeat a question, and when to give up, while hooks may have a backlog.
+"""Adjusts retries and timeouts when voters that run as hooks have a backlog.
 
-Serf starts one hook at a time, and every hook gets every question of the cluster. So a repeat lengthens the
-wait for all, and an answer that is late says nothing about the health of its voter.
+Serf runs one hook at a time, and every hook receives every query in the cluster. A retry therefore makes
+everyone wait longer, and a late reply does not mean that the voter is unhealthy.
 """
 
 from collections.abc import Callable
@@ -11,18 +11,21 @@ from polity_cli.consensus import messages as m
 from polity_cli.transport.port import Received
 
 _SLOW_ANSWER_S = 1.0
-"""A first answer that takes longer has waited behind other questions."""
+"""A first reply that takes longer than this was queued behind other queries."""
 _MOST_LIMITS = 8
-"""Rivals can keep an operation undecided although answers arrive, so it ends after this many limits."""
+"""The maximum duration of an operation, as a multiple of its timeout.
+
+Contention can keep an operation undecided even though replies keep arriving.
+"""
 
 
 class Backlog:
-    """Follows the questions and answers of one caller on `node`, whose time limit is `limit_s`.
+    """Tracks the queries and replies of one caller on `node`, whose timeout is `limit_s`.
 
-    `has_company` says whether other commands of the node talk to the voters or wait to do so. Without
-    company nothing changes, unless a backlog `is_likely`. `on_wait` is called while answers are still to be
-    expected. Unless the limit `is_fixed`, it counts from the last new answer. `has_new_agent` says
-    whether the node's agent has started since the caller came.
+    `has_company` returns whether other local commands are querying the voters or waiting to. If none are, the
+    timing is unchanged unless `is_likely` says that a backlog is expected. `on_wait` is called while replies
+    can still be expected. Unless `is_fixed` is set, each new reply restarts the timeout. `has_new_agent`
+    returns whether the local `polity agent` has started in the meantime.
     """
 
     def __init__(
@@ -46,7 +49,7 @@ class Backlog:
         self._is_likely = is_likely
         self._is_fixed = is_fixed
         self.is_seen = has_company()
-        """Whether there has been company, or a slow answer."""
+        """Whether there is evidence of a backlog: another local command, or a slow reply."""
         self._question: m.Query | None = None
         self._is_stand = False
         self._answered: set[str] = set()
@@ -77,7 +80,7 @@ class Backlog:
             return False
         if isinstance(question, m.Accept) and isinstance(
             reply, m.State
-        ):  # late promises have its attempt too
+        ):  # late promises carry the same attempt ID
             return reply.accepted >= question.ballot or reply.promised > question.ballot
         return True
 
@@ -88,7 +91,7 @@ class Backlog:
 
     @property
     def give_up_at_s(self) -> float:
-        """No operation should end for lack of time before this moment."""
+        """The earliest time at which an operation may time out."""
         if self._is_fixed or not self.is_seen:
             return -inf
         return min(self._progress_s + self._limit_s, self._started_s + _MOST_LIMITS * self._limit_s)
@@ -97,8 +100,9 @@ class Backlog:
         """The earliest time to repeat a question that too few of the nodes in `voters` have answered."""
         if self._has_new_agent():  # after a boot, the silence meant that no voter listened yet
             return -inf
-        # A question cannot get lost on its way to this node's own hook, and all hooks have much the same
-        # backlog. The own hook gets a stand only after another node has answered.
+        # A query to the local hook cannot be lost, and all hooks have a similar backlog. So if the local hook
+        # has not replied, a retry is pointless. `Stand` is the exception: the local hook receives it only
+        # after another node has replied.
         is_at_own_hook = not self._answered and self._node in voters and not self._is_stand
         if is_at_own_hook and (self.is_seen or self._is_likely):
             return self._asked_s + 2 * self._limit_s / 3

@@ -1,6 +1,6 @@
-"""Sends beats through this node's agent, and counts the agents that keep them (`voter/beats.py`).
+"""Sends heartbeats through the local agent, and counts the voters that accept them (`voter/beats.py`).
 
-Beats need no session: they never travel by Serf, and wait for no disk.
+Heartbeats need no session, because they never go through Serf and never wait for a disk.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,14 +17,14 @@ from polity_cli.wire.frames import REPLY_BYTES
 
 
 class SentBeat:
-    """One beat, and the answers to it so far."""
+    """One heartbeat, and the replies received so far."""
 
     def __init__(self, message: m.Beat, electorate: Electorate) -> None:
         self.message = message
         self.silent = {voter.node for voter in electorate.voters}
         """The nodes from which an answer may still come."""
         self.doubted: set[str] = set()
-        """The nodes to which the agent has a broken path, or which hang."""
+        """The nodes that the agent reports as hung or behind a broken connection."""
         self._electorate = electorate
         self._verdicts: dict[bytes, bytes] = {}
 
@@ -39,18 +39,18 @@ class SentBeat:
 
     @property
     def has_quorum(self) -> bool:
-        """Whether a quorum has answered, whatever it has kept."""
+        """Whether a quorum has replied, whether or not it accepted the leases."""
         return self._electorate.is_quorum(self._verdicts)
 
     @property
     def expects_quorum(self) -> bool:
-        """Whether a quorum has answered, or will do so by sound paths."""
+        """Whether a quorum has replied, or can be expected to over healthy connections."""
         slow = self.silent - self.doubted
         expected = {entry.voter for entry in self._electorate.voters if entry.node in slow}
         return self._electorate.is_quorum(expected.union(self._verdicts))
 
     def kept(self) -> list[RunningLease]:
-        """The leases that a quorum has kept."""
+        """Return the leases that a quorum has accepted."""
         return [
             lease
             for at, lease in enumerate(self.message.leases if self.has_quorum else ())
@@ -59,7 +59,10 @@ class SentBeat:
 
 
 class BeatSender:
-    """Belongs to one thread. `serials` gives the client the new serial numbers, and returns all it knows."""
+    """Sends heartbeats for one thread.
+
+    `serials` passes new ledger serial numbers to the client, and returns all known ones.
+    """
 
     def __init__(
         self,

@@ -30,7 +30,7 @@ Watch = Callable[["Sent | Replied | Waiting"], None]
 _TICK_S = 0.2
 """An operation that gets no answer wakes this often: for the gate's heartbeat and for a stop."""
 _NAMING_S = 0.3
-"""How long to collect more answers when another polity has answered, so that the error can name its nodes."""
+"""How long to keep collecting replies after one from another cluster, so the error can list its nodes."""
 
 
 class Sent(NamedTuple):
@@ -63,9 +63,9 @@ class Waiting(NamedTuple):
 
 
 def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> TwoPolities:
-    """The error for a cluster with several polities.
+    """Return the error for several polity clusters that share one Serf cluster.
 
-    `mine` is the polity that the operation addressed. `found` maps each node that answered to its polity.
+    `mine` is the ID of the cluster that the request was for. `found` maps each responding node to its ID.
     """
 
     def of(polity: bytes) -> str:
@@ -96,16 +96,17 @@ class SystemRandomness:
 
 
 class Broadcaster:
-    """Talks to the voters of one network. Not to be shared between threads.
+    """Sends requests to the voters over one network. Not thread-safe.
 
-    `watch` is called with each event, so that a command can show its progress. After `stop`, an operation
-    ends as if its deadline had passed. Every method may raise SerfError.
-    `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from
-    earlier operations.
+    `watch` is called with each event, so that a command can show progress. Once `stop` is set, an operation
+    ends as if it had timed out. Every method may raise SerfError.
 
-    `electorate` is the newest record that the last operation saw. `polities` maps each node that answered the
-    current operation to its polity. An answer from another polity fails the operation with TwoPolities,
-    unless `ignores_other_polities` is set.
+    `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from earlier
+    operations.
+
+    `electorate` is the newest voter list that the last operation saw. `polities` maps each node that replied
+    to the current operation to its cluster ID. A reply from another cluster raises TwoPolities, unless
+    `ignores_other_polities` is set.
     """
 
     def __init__(
@@ -278,7 +279,7 @@ class Broadcaster:
         return self.base_pace.for_answers_after(self.network.answer_s)
 
     def check_polities(self, mine: bytes, warning: str = "") -> None:
-        """Raise TwoPolities if a voter of another polity has answered this operation by now."""
+        """Raise TwoPolities if a voter from another cluster has replied to this operation."""
         with suppress(SerfError):
             while self.listen(self.clock()) is not None:
                 pass  # answers that have arrived already

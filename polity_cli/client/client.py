@@ -1,8 +1,8 @@
-"""`Client`: the access of a process to the voters, for as long as the process lives.
+"""Provides `Client`, the long-lived object through which a process talks to the voters.
 
-The client lends a `Session` for each piece of work. A session is cheap and never goes stale, because it is
-made anew on connections that last (`connections.py`). What the sessions learn, the client keeps: the serial
-numbers of the voters, and the electorate.
+Callers borrow a `Session` for each task. Sessions are cheap and never become stale, because each is created
+afresh on pooled connections (`connections.py`). The client keeps what the sessions learn: the voters' serial
+numbers and the voter list.
 """
 
 import os
@@ -36,17 +36,19 @@ _SAVE_EVERY_S = 10.0
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
 _KEPT_S = 10.0
-"""For what seldom changes: spellings, the serial numbers of other processes, a polity without a ledger."""
+"""How long to cache data that rarely changes: role name spellings, serial numbers seen by other processes,
+and the voter list on a node without a ledger.
+"""
 _KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
-"""So busy threads share a set of connections, and the set shrinks again when their work ends."""
+"""The size limits of the connection pool, which grows with concurrent sessions and shrinks afterwards."""
 
 
 class Client:
-    """Thread-safe. It connects when a session needs that, so it may be made while Serf is down.
+    """A thread-safe source of sessions. It connects on demand, so it can be created while Serf is down.
 
-    `settings` may be replaced at any time. With `serf`, sessions use that connection of the caller's, unless
-    they are a holder's. The client saves serial numbers when it is closed. A client that `is_service` also
-    saves them meanwhile, in a thread. Without `uses_ledger`, no session waits for the disk.
+    `settings` may be replaced at any time. If `serf` is given, all sessions except those of a holder use that
+    connection. Serial numbers are saved on `close`, and with `is_service` also periodically in a thread. If
+    `uses_ledger` is False, sessions never wait for the disk.
     """
 
     dialer = Dialer()
@@ -69,7 +71,7 @@ class Client:
         self._spellings: dict[str, str] = {}
         self._serials: dict[Source, int] = {}
         self._unsaved_on = ""
-        """The node whose ledger lacks some of the serial numbers."""
+        """The local node's name while there are unsaved serial numbers, and otherwise empty."""
         self._start_empty()
         _clients.add(self)
 
@@ -108,14 +110,14 @@ class Client:
                 self._serf.close()
 
     def avoid_hung_disk(self, limit_s: float) -> bool:
-        """Leave this node's ledger alone from now on if a write takes longer. Returns True if so."""
+        """Stop using the local ledger if a write takes longer than `limit_s`. Returns True if so."""
         if self.dialer.is_disk_hung(self.settings, limit_s):
             self._uses_ledger = False
             self._is_disk_hung = True
         return self._is_disk_hung
 
     def serf(self) -> SerfClient:
-        """A connection for calls of the caller's own, which is replaced once Serf is back after a loss.
+        """Return a Serf connection for the caller's own use, reconnecting if it was lost and Serf is back.
 
         The first call raises SerfError if Serf is down.
         """
@@ -198,7 +200,7 @@ class Client:
             return Follower(self._sources[key], roles, stop, with_queue=with_queue, place=place)
 
     def beat_sender(self, node: str) -> BeatSender:
-        """For a thread that confirms the roles of `node`, which is this node."""
+        """Return a heartbeat sender for one thread. `node` is the local node's name."""
 
         def serials(new: Mapping[Source, int]) -> Mapping[Source, int]:
             self._learn_serials(new, node, is_holder=True)
@@ -210,7 +212,7 @@ class Client:
         )
 
     def newest(self, known: Electorate) -> Electorate:
-        """This record, or a newer record of its polity that a session has learned."""
+        """Return `known`, or a newer voter list of the same cluster if a session has seen one."""
         learned = self._electorate
         return (
             learned if learned and learned.polity == known.polity and learned.epoch > known.epoch else known
@@ -301,7 +303,10 @@ class Client:
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
 
     def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:
-        """A holder saves nothing meanwhile, because an idle service should not write for that."""
+        """Merge new serial numbers, and save them if due.
+
+        Holders skip the periodic save, so that an idle service causes no disk writes.
+        """
         now_s = self.dialer.clock()
         if new:
             self._add_serials(new)
@@ -329,7 +334,7 @@ class Client:
                     ledger.remember(new)
 
     def _leave_to_parent(self) -> None:
-        """After a fork. The parent still uses the connections, so the child makes its own."""
+        """Drop the inherited connections after a fork, because the parent is still using them."""
         for sources in self._sources.values():
             sources.news.close_inherited()
         _inherited.append((self._idle, self._sources, self._serf))

@@ -1,7 +1,7 @@
-"""The connections of one session at a time, and the one rule for when they are replaced.
+"""Holds the connections that one session uses at a time, and decides when to replace them.
 
-Connections last until Serf fails. The agent and the ledger need no new connections: each session reaches
-them again if they were away.
+They are replaced only when Serf fails. If `polity agent` or the ledger was unavailable, the next session
+simply reopens it.
 """
 
 from contextlib import ExitStack
@@ -19,15 +19,15 @@ from polity_cli.transport.direct import is_served
 from polity_cli.voter.identity import Identity
 
 _WITHOUT_SERF_S = 4.0
-"""How long a holder does without a Serf agent that has failed. If Serf hangs, each try delays a renewal."""
+"""How long a holder waits before it retries a failed Serf agent. If Serf hangs, each try delays a renewal."""
 
 
 class HolderTerms(NamedTuple):
-    """The terms of a session on which a role depends. Nothing but the voters of `electorate` may fail it.
+    """The parameters of a session that renews a role. Its success must depend only on the voters.
 
-    The session needs only one of the two agents on `node`, polity's or Serf's. Beside polity's agent, each
-    call to Serf gets `serf_limit_s`. The session ignores other polities, and its queries need no budget.
-    `role` is spelt as the voters know it.
+    The session works as long as either `polity agent` or the Serf agent is running on `node`. While `polity
+    agent` is available, each Serf call is limited to `serf_limit_s`. The session ignores other clusters, and
+    its queries are not throttled. `role` must use the voters' spelling.
     """
 
     node: str
@@ -70,7 +70,11 @@ class Connections:
         self._opened_s = self._clock()
 
     def suits(self, holding: HolderTerms | None) -> bool:
-        """A holder sets the time limit of its Serf connection, and other sessions go by Serf's node name."""
+        """Return whether these connections can be reused for such a session.
+
+        A holder needs a Serf connection whose timeout it may change. Other sessions need a node name that
+        came from Serf.
+        """
         return self._has_serfs_name if holding is None else self._owns_serf and self.node == holding.node
 
     def prepare(self, settings: Settings, limit_s: float, holding: HolderTerms | None) -> bool:

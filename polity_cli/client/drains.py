@@ -14,9 +14,9 @@ from polity_cli.errors import BadInput, Drained
 from polity_cli.system.clock import Deadline
 
 _AGENTS_S = 10.0
-"""How long a quorum's word of a drain lasts, unless this node's ledger changes."""
+"""How long to cache a quorum's answer about a drain, unless the local ledger changes."""
 _HOOKS_S = 30.0
-"""The same for hooks, which bear fewer queries."""
+"""The same for hooks, which can handle fewer queries."""
 
 
 def check_unreserved(role: str) -> str:
@@ -33,19 +33,19 @@ def check_unreserved(role: str) -> str:
 def is_drained(
     session: Session, node: str, deadline: Deadline, *, role: str = "", retry: bool = False
 ) -> bool:
-    """Ask a quorum. Raises the errors of a query, which name the `role` that the question is asked for."""
+    """Ask a quorum whether `node` is drained. Query errors mention `role`, if it is given."""
     outcome = session.query(mark_of(node), deadline=deadline, retry=retry)
     return answered(role or f"the drain of {node}", outcome, session.electorate()).holder == node
 
 
 def seems_drained(session: Session, node: str = "") -> bool:
-    """By this node's ledger, which lacks a drain that was decided while its voter was away."""
+    """Return whether the local ledger shows a drain. It may have missed one while its voter was down."""
     node = node or session.node
     return own_voter.confirmed(session, mark_of(node)).holder == node
 
 
 def drained(node: str) -> Drained:
-    # The hint names no node: typed as it stands, it could undrain a node that is about to reboot.
+    # Do not suggest an undrain command: pasting it could undrain a node that is about to reboot.
     return Drained(f"{node} is drained", hint="run `polity status` to see when and why it was drained")
 
 

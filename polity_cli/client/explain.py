@@ -1,4 +1,4 @@
-"""The errors that report an outcome to an operator, each with what to do next."""
+"""Converts the outcome of an operation into an error message with a suggested next step."""
 
 from collections.abc import Collection
 
@@ -93,7 +93,8 @@ def error_of(
                 why = f"; the role has since moved on to term {tenure.term}"
             return OutcomeUnknown(
                 f"it is not known whether the {doing} for {role} took effect{why}",
-                # A query alone does not settle it, as its quorum may consist of voters that recorded nothing.
+                # A query alone is not conclusive, because its quorum may consist of voters that recorded
+                # nothing.
                 hint="some voters may have recorded it, and "
                 + Hint(
                     "a later command may still complete it",
@@ -137,9 +138,10 @@ def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> Rol
 
 
 def why_vacant(role: str) -> str:
-    """The hint for a vacant role. It never advises an election, which would lock a job or a service out.
+    """Return the hint for a vacant role.
 
-    No record can rule that out: runs of earlier versions leave none, nor do runs that have yet to start.
+    It never suggests `polity elect`, which would lock out a job or a service. Any role might belong to one:
+    older versions do not record a role's use, and neither does a run that has not started yet.
     """
     log = f"`polity log {shell_word(role)}`"
     return f"a job or a service holds its role only while it runs; {log} shows why it is vacant"

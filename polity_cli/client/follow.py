@@ -1,7 +1,8 @@
-"""Tells a waiter, a holder or a watch when a role may have changed: by the agent's news, or else the ledger.
+"""Notifies waiters, holders and watchers when a role may have changed.
 
-A change is a hint, which only says when to ask a quorum. Serf's events would do too, but Serf can crash when
-their reader disconnects, and programs come and go.
+Notifications come from `polity agent`, or otherwise from polling the ledger. They only indicate when to query
+a quorum. Serf events are not used, because Serf can crash when a subscriber disconnects, and applications
+start and stop often.
 """
 
 import threading
@@ -19,9 +20,9 @@ from polity_cli.transport.news import Subscription
 from polity_cli.voter.ledger import Ledger
 
 _READ_OFTEN_S = 0.05
-"""Hooks wake nobody, so the ledger is read: within a gossip tick if a hand-over may follow."""
+"""The ledger polling interval when a handover may be imminent. Hooks send no notifications."""
 _READ_RARELY_S = 0.5
-"""Otherwise the reads should come at little cost."""
+"""The polling interval at other times, chosen to keep the cost low."""
 _MOST_SUBSCRIBED = 1024
 """A quarter of what the agent allows a process."""
 
@@ -43,10 +44,10 @@ class Sources:
 
 
 class Follower:
-    """Follows the terms of `roles`, spelt as the voters know them, or of all roles. Belongs to one thread.
+    """Watches the terms of `roles` (in the voters' spelling), or of all roles. Not thread-safe.
 
-    `with_queue`, changes of the queues count too. Of the followers with a `place` in a queue, the agent wakes
-    only the first on its node.
+    If `with_queue` is set, queue changes are reported too. Among the local followers that have a `place` in a
+    queue, the agent wakes only the first.
     """
 
     def __init__(
@@ -118,7 +119,8 @@ class Follower:
         self._sources.news.cancel(self._subscription)
 
     def _changes(self, news: dict[str, int]) -> dict[str, int]:
-        if news and (self._with_queue or self._sources.agent.is_known):  # that agent has another ledger
+        # That agent uses a different ledger from this process.
+        if news and (self._with_queue or self._sources.agent.is_known):
             return news
         with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change
             self._has_ledger = (ledger := self._sources.ledger.current()) is not None
@@ -127,7 +129,10 @@ class Follower:
         return news
 
     def _read(self, ledger: Ledger, roles: Collection[str]) -> dict[str, int]:
-        """A vote counts when it is cast and when it is confirmed, so a vote that fails counts only once."""
+        """Return the roles that changed in the ledger.
+
+        A vote is reported once when it is cast, and again only if it is confirmed.
+        """
         if self._with_queue:
             queues = ((role, ledger.queue(role)) for role in roles)
             found = {

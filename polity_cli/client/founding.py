@@ -1,4 +1,4 @@
-"""Runs a founding to its outcome. `membership/founding.py` chooses the voters and explains a failure.
+"""Runs the bootstrap protocol. `membership/founding.py` selects the voters and explains failures.
 
 A process of an earlier version may import this file after an upgrade, and pass its own kind of session.
 """
@@ -20,14 +20,14 @@ from polity_cli.wire import codec
 
 
 def known_record(session: Session) -> Electorate | None:
-    """Return the record of the electorate without asking other nodes; None if this node knows none."""
+    """Return the locally known voter list, or None if there is none."""
     return session.records.stored()
 
 
 def found_with(
     session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline
 ) -> BootstrapOutcome:
-    """Like `run_founding`, and the session continues in the new polity."""
+    """Call `run_founding`, and switch the session to the new cluster."""
     outcome = run_founding(session.voters, nodes, session.voters.rng.id(), rule, deadline=deadline)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         session.records.current = session.founded = outcome.record
@@ -35,7 +35,7 @@ def found_with(
 
 
 def record_of_others(session: Session, deadline: Deadline) -> Electorate:
-    """Return the record of the polity that a founding has met. Raises NoQuorum."""
+    """Return the voter list of an existing cluster that a bootstrap attempt found. Raises NoQuorum."""
     record = session.records.find(deadline)
     if record is None:
         raise NoQuorum(
@@ -47,7 +47,7 @@ def record_of_others(session: Session, deadline: Deadline) -> Electorate:
 def run_founding(
     voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
 ) -> BootstrapOutcome:
-    """Found a polity whose voters live on `nodes`. Raises BadInput if the rule is unsafe for them."""
+    """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
     voters.start()
     first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
     try:

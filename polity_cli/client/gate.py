@@ -1,17 +1,17 @@
-"""Lets the commands of a busy node talk to the voters one after the other.
+"""Provides admission control, so that the commands on a busy node query the voters one at a time.
 
-If all jobs of a crontab asked at once, the hooks would answer after the time limits (`backlog.py`). So the
-jobs wait at a gate, where waiting costs nothing. Holders have a gate of their own, so that no new job stands
-in line before a running one. While renewals are late, new jobs send nothing.
+If all jobs in a crontab sent their queries at once, the hooks would not reply in time (`backlog.py`). The
+jobs therefore queue at a local *gate*, where waiting causes no load. Holders have a separate gate, so that
+new jobs never delay running ones. While renewals are late, new jobs send nothing.
 
-With an agent there is no such backlog. But if hundreds of jobs start at once, they starve each other of the
-processor, and miss their time limits too. So on such a machine the candidates wait at the gate as well.
+`polity agent` has no such backlog. But hundreds of jobs that start together compete for the CPU and time out
+as well, so on an overloaded machine candidates also use the gate.
 
-A gate is a file. The command that is inside locks byte 0, and each waiting command locks the byte whose
-position is its rank. The kernel releases the locks of a process that dies. The command inside keeps writing
-a `_Heartbeat` to the file; if that stops, the others replace the file, which lets one more command in.
+A gate is a file. The admitted command locks byte 0, and each waiting command locks the byte at the offset
+given by its rank. The kernel releases the locks of a process that dies. The admitted command keeps writing a
+`_Heartbeat` to the file. If that stops, the others replace the file, which admits one more command.
 
-A gate decides only when a message is sent. A command that cannot use the file goes on without it.
+A gate affects only when messages are sent. A command that cannot use the file continues without it.
 """
 
 import os
@@ -32,17 +32,21 @@ from polity_cli.system.clock import sleep
 _RANKS_PER_S = 1_000_000
 """A rank is a time in microseconds, so two commands seldom want the same byte."""
 _POLL_FIRST_S = 0.02
-"""A wait for a lock can have no time limit, so the next command polls often."""
+"""The polling interval of the first command in line. Blocking on a lock would allow no timeout."""
 _POLL_S = 0.1
-"""A hundred other commands poll more rarely."""
+"""The polling interval of the other commands, of which there may be a hundred."""
 _STALLED_S = 5.0
-"""A command that works beats five times a second, so one that is silent for this long is stopped."""
+"""A command is considered stalled after this long without a heartbeat. It normally writes five per second."""
 _SHUFFLE_S = 10.0
-"""Cron starts jobs in the same order on all nodes. In that order, all nodes would contend for each job."""
+"""The range by which ranks are randomised.
+
+Cron starts jobs in the same order on all nodes, so otherwise all nodes would compete for the same job at
+once.
+"""
 _BEHIND_S = 2.5
-"""If a holder needs longer for its wait and its answers, the hooks have no room for another job."""
+"""If a holder's wait and queries take longer than this, the hooks have no capacity for another job."""
 _LONGEST_YIELD_S = 60.0
-"""How long after the last candidate the next one goes in, although the holders are still behind."""
+"""The maximum time between admitting two candidates, even if the holders are still late."""
 _RUNNABLE_PER_CORE = 20
 _SIGN = struct.Struct("dd?")
 
@@ -65,7 +69,7 @@ def admitted(
     is_fixed: bool = False,
     on_wait: Callable[[str], None] = lambda text: None,
 ) -> Iterator[None]:
-    """Wait at the gate, for `wait_s` at most or until the session's stop is set, and then mind the backlog.
+    """Wait at the gate for at most `wait_s`, or until stopped, and then enable backlog tracking.
 
     For `limit_s` and `is_fixed` see `Backlog`. `on_wait` shows progress. Do not sleep in the block.
     """
@@ -119,7 +123,7 @@ def admitted(
 
 
 def _is_starved(limit_s: float) -> bool:
-    """Whether far more processes want to run than the machine has cores. A short limit is never stretched.
+    """Return whether runnable processes far outnumber the cores. Always False for a short timeout.
 
     As for monitoring tools, `HOST_PROC` names a folder to read in place of /proc.
     """
@@ -134,7 +138,7 @@ def _is_starved(limit_s: float) -> bool:
 
 
 class _Heartbeat(NamedTuple):
-    """A sign of life: when it was written, how long its command had been at the gate, and what that is."""
+    """A heartbeat: its time, how long the command has been at the gate, and whether it is a candidate."""
 
     at_s: float = 0.0
     stay_s: float = 0.0
@@ -175,7 +179,7 @@ class _Gate:
         return self._is_inside
 
     def beat(self, *, is_candidate: bool = False) -> None:
-        """A command that could wait no longer keeps its rank while it asks, so it shows life too."""
+        """Write a heartbeat. A command whose wait timed out keeps its rank, so it writes heartbeats too."""
         if self._is_inside or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds
                 os.pwrite(self._file(), _SIGN.pack(monotonic(), monotonic() - self._came_s, is_candidate), 0)
@@ -185,7 +189,7 @@ class _Gate:
         return _Heartbeat(*_SIGN.unpack(os.pread(self._file(), _SIGN.size, 0).ljust(_SIGN.size, b"\0")))
 
     def replace_if_stalled(self) -> None:
-        """Leave a stopped command behind in the old file, and line up in the new one. Raises OSError."""
+        """Replace the file if the admitted command has stalled, and queue in the new one. Raises OSError."""
         if (sign := self.sign()) != self._sign or not self.has_others():
             self._sign = sign
             self._sign_seen_s = monotonic()
@@ -234,10 +238,10 @@ class _Gate:
 
 
 class _Precedence:
-    """A candidate's watch over the holders of its node.
+    """Decides whether a candidate must let the local holders go first.
 
-    A few services can keep their gate occupied for ever while the hooks have room. So the candidate waits
-    only until it has seen no holder behind for a while.
+    A few services can keep the holders' gate permanently occupied even though the hooks have spare capacity.
+    The candidate therefore waits only until no holder has been late for a while.
     """
 
     def __init__(self, first: _Gate, holders: _Gate) -> None:

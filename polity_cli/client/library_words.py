@@ -1,8 +1,9 @@
-"""Rewords errors and hints for programs, which have arguments and blocks instead of options and commands.
+"""Adapts errors and hints for library users, who have arguments and blocks, not options and commands.
 
-Commands and programs share the code that fails, and its texts are written for the commands. A `Hint` has
-its own text for programs, and the table has the few phrases of messages. Whole commands for an operator,
-such as `polity recall ...`, stay as they are. `tests/library/test_words.py` finds any text that was missed.
+The CLI and the library share the code that raises errors, and its messages are written for the CLI. A `Hint`
+carries its own library wording, and `PHRASES` covers the few messages that differ. Complete commands for an
+operator, such as `polity recall ...`, are left unchanged. `tests/library/test_words.py` detects any text that
+was missed.
 """
 
 from collections.abc import Iterator

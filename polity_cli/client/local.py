@@ -1,4 +1,4 @@
-"""What a node knows without asking other nodes: its name, and the content of its ledger.
+"""Reads information that needs no other node: this node's name and the contents of its ledger.
 
 Commands with `--cached` need no session, only this module.
 """
@@ -54,14 +54,14 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
 
 
 def entered_record(ledger: Ledger) -> Electorate | None:
-    """The record of the electorate that this node's voter has entered; None if it belongs to no polity."""
+    """Return the voter list that the local voter uses, or None if it belongs to no cluster."""
     me = ledger.me()
     data = ledger.record(me.digest) if me.polity != NO_POLITY else None
     return electorate_codec.decode_record(data) if data else None
 
 
 def stored_electorate(path: str, node: str) -> Electorate | None:
-    """The record of the electorate in the ledger at `path`; None if the ledger cannot tell."""
+    """Return the voter list from the ledger at `path`, or None if it is unavailable."""
     with suppress(LedgerError):
         if ledger := Ledger.open_existing(path, node):
             with closing(ledger):
@@ -70,13 +70,13 @@ def stored_electorate(path: str, node: str) -> Electorate | None:
 
 
 def enrolled_nodes(path: str, node: str) -> set[str] | None:
-    """The nodes of the electorate by the ledger at `path`; None if the ledger cannot tell."""
+    """Return the voters' node names from the ledger at `path`, or None if they are unavailable."""
     record = stored_electorate(path, node)
     return None if record is None else {voter.node for voter in record.voters}
 
 
 def known_tenure(ledger: Ledger, role: str) -> Tenure:
-    """The latest tenure of a role that a person has named, which may be out of date."""
+    """Return the locally known tenure for a role name that a user typed. It may be out of date."""
     return _resolver(ledger).meant(stored_name(ledger, role))[1]
 
 
@@ -98,7 +98,7 @@ def _resolver(ledger: Ledger) -> Resolver:
 
 
 def known_roles(ledger: Ledger) -> tuple[str, ...]:
-    """Every role of the users in the ledger."""
+    """Return all roles in the ledger, except polity's internal ones."""
     hidden = uses.PREFIX, drain_marks.PREFIX, work_locks.PREFIX
     return tuple(role for role in ledger.roles(limit=-1) if not role.startswith(hidden))
 

@@ -1,4 +1,4 @@
-"""Runs an operation on a role to its outcome."""
+"""Runs one operation on a role until it is decided or times out."""
 
 from collections.abc import Callable
 from contextlib import suppress

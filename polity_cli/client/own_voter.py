@@ -1,6 +1,6 @@
-"""What this node's voter knows, which may be out of date. These questions ask no other node.
+"""Reads the local voter's state, which may be out of date, without contacting other nodes.
 
-Without a ledger that this user can write, the voter knows nothing. Every function may raise LedgerError.
+If this user cannot write to the ledger, the functions return empty results. All may raise LedgerError.
 """
 
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in

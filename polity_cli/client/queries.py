@@ -1,4 +1,4 @@
-"""Queries that change no role: the electorate, the roles and their logs, leases, and which voters answer."""
+"""Implements the requests that change no role: voter list, role lists, logs, leases and roll calls."""
 
 from collections.abc import Callable, Collection
 from typing import TypeVar
@@ -253,10 +253,10 @@ def _has_gaps(
 
 
 def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadline: Deadline) -> int | None:
-    """Return the term in which a command for the role last ended on `node`.
+    """Return the term in which a command for the role last exited on `node`.
 
-    0 if none has last there or its voter belongs to another polity, whose terms mean nothing here; None
-    if the voter does not answer.
+    Returns 0 if there is none, or if that voter belongs to another cluster, whose terms are unrelated.
+    Returns None if the voter does not reply.
     """
     voters.start()
     query = m.AskEnd(voters.rng.id(), node, role)

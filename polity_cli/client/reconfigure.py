@@ -1,4 +1,4 @@
-"""Runs one change of the electorate to its outcome."""
+"""Runs one change to the voter list until it is decided or times out."""
 
 from polity_cli.client.broadcast import Broadcaster, warning
 from polity_cli.client.electorate import gossip_epoch
@@ -17,7 +17,7 @@ from polity_cli.wire import electorate_codec
 def reconfigure(
     session: Session, electorate: Electorate, target: VoterSet | None, *, deadline: Deadline, retry: bool
 ) -> ReconfigurationOutcome:
-    """Like `change_electorate`, and the session continues with the newest record."""
+    """Call `change_electorate`, and switch the session to the resulting voter list."""
     outcome = change_electorate(
         session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
     )
@@ -36,7 +36,7 @@ def change_electorate(
     deadline: Deadline,
     retry: bool = False,
 ) -> ReconfigurationOutcome:
-    """Change the electorate to the voters and the rule of `target`, or finish the change under way."""
+    """Change the voters and the quorum rule to `target`, or complete the change in progress."""
     voters.start()
     first = reconfiguration.start(
         electorate,

@@ -1,6 +1,6 @@
-"""Finds the current record of the electorate, and follows changes of the electorate.
+"""Finds the current voter list (the *record* of the electorate), and tracks changes to it.
 
-A node whose voter has entered a record reads it from its ledger. Other nodes ask the voters.
+A node reads the list from its ledger if its voter has one. Otherwise it queries the voters.
 """
 
 from contextlib import suppress
@@ -23,10 +23,9 @@ _ROLL_CALL_S = 1.0
 
 
 class ElectorateRecords:
-    """Keeps `current`, the newest record of the electorate that a session knows.
+    """Keeps the newest voter list that a session knows in `current`.
 
-    With a `pinned` record, the session stays with that polity, even if this node's voter belongs to another
-    polity by now.
+    With a `pinned` list, the session stays with that cluster even if the local voter has joined another.
     """
 
     def __init__(self, voters: Broadcaster, ledger: Ledger | None, pinned: Electorate | None = None) -> None:
@@ -48,7 +47,7 @@ class ElectorateRecords:
         return self.current
 
     def find(self, deadline: Deadline) -> Electorate | None:
-        """Return the current record, from the voters if necessary; None if there is no polity."""
+        """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
         if self.stored() is None:
             self._unfounded = set()
             fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=self._unfounded)
@@ -59,14 +58,17 @@ class ElectorateRecords:
         return self.current
 
     def require(self, deadline: Deadline) -> Electorate:
-        """Like `find`, but raise NotFounded if there is no polity, and NoQuorum if too few voters say so."""
+        """Like `find`, but raise NotFounded before the bootstrap, or NoQuorum if that is uncertain."""
         found = self.find(deadline)
         if found is None:
             raise self._no_record()
         return found
 
     def _no_record(self) -> NotFounded | NoQuorum:
-        """A voter that has lost its ledger answers like a voter before the founding, so others must agree."""
+        """Return the error for a missing voter list.
+
+        A voter that lost its ledger replies like one that was never bootstrapped, so one reply is not enough.
+        """
         members = self._voters.network.members()
         tagged = {
             node.name
@@ -96,7 +98,7 @@ class ElectorateRecords:
         )
 
     def reread(self, known: Electorate) -> Electorate:
-        """Continue with the ledger's record, unless `known` is newer or belongs to another polity."""
+        """Switch to the ledger's voter list, unless `known` is newer or belongs to another cluster."""
         self.current = None
         own = self.stored()
         if own is None or own.polity != known.polity or own.epoch < known.epoch:
@@ -105,17 +107,17 @@ class ElectorateRecords:
         return own
 
     def adopt(self, electorate: Electorate) -> None:
-        """Continue with a newer record, which is known to be chosen, and offer it to this node's own voter.
+        """Switch to a newer voter list that is known to be chosen, and offer it to the local voter.
 
-        The voter enters the record even if it is not enrolled, because a voter that has entered a record
-        takes part in no other founding. Otherwise new nodes could found a second polity after the voters of
-        the first polity have died and Serf has forgotten them.
+        The voter adopts the list even if it is not on it, because that stops it from taking part in another
+        bootstrap. Otherwise new nodes could bootstrap a second cluster after the original voters have died
+        and Serf has forgotten them.
         """
         if self.current is not None and electorate.epoch < self.current.epoch:
             return
         self.current = electorate
         if self._is_pinned:
-            return  # this node's voter may have left that polity on purpose
+            return  # the local voter may have left that cluster on purpose
         offers = epochs.offers(self._voters.rng.id(), electorate, electorate_codec, chosen=True)
         with suppress(LedgerError):  # the operation does not depend on the ledger
             if self._ledger is not None and self._ledger.me().epoch < electorate.epoch:
@@ -133,9 +135,9 @@ class ElectorateRecords:
             self.adopt(newest)
 
     def _check_for_other_polities(self, fetched: Electorate) -> None:
-        """Raise TwoPolities if there are several polities and this node's voter belongs to none yet.
+        """Raise TwoPolities if several clusters respond and the local voter belongs to none yet.
 
-        Otherwise the voter would join whichever polity answers first.
+        Otherwise the voter would join whichever cluster replies first.
         """
         if self._ledger is None or self._ledger.me().polity != NO_POLITY:
             return

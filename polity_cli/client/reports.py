@@ -1,4 +1,4 @@
-"""Reads the nodes' reports (`wire/report.py`). Of a node that is missing in a result, nothing is known."""
+"""Fetches the nodes' status reports (`wire/report.py`). The state of a node without a report is unknown."""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -15,9 +15,9 @@ from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 
 NOW_S = 0.1
-"""The `fresh_s` for what is true now. It leaves room for the way of the question."""
+"""The `fresh_s` value that requests current data. It allows for network latency."""
 _PAUSES_S = 0.01, 0.25
-"""A sound disk has written after the first pause."""
+"""The first and longest retry delays for a stale report. A healthy disk needs only the first."""
 
 
 def read_reports(
@@ -28,10 +28,10 @@ def read_reports(
     fresh_s: float | None = NOW_S,
     deadline: Deadline | None = None,
 ) -> dict[str, NodeReport]:
-    """Ask these nodes, by default all that are alive, about these roles, by default all. Raises SerfError.
+    """Fetch reports from `nodes` (default: all live ones) about `roles` (default: all). Raises SerfError.
 
-    Each node inspects itself, unless it has done so within `fresh_s`, or that is None. Each `clock_at` is as
-    of the return.
+    Each node runs its self-checks, unless it has done so within `fresh_s` or that is None. Each `clock_at` is
+    adjusted to the time at which this function returns.
     """
     awaited = set(alive_nodes(session) if nodes is None else nodes)
     deadline = (deadline or Deadline(inf)).within(HUNG_S + ANSWER_S)
@@ -63,9 +63,9 @@ def alive_nodes(session: Session) -> list[str]:
 
 
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
-    """The Unix time by the middle one of the voters' clocks. Without a report, this node's clock must do."""
+    """Return the median of the voters' clocks as a Unix time, or the local time if there are no reports."""
     clocks = [report.clock_at for node, report in reports.items() if node in voters]
-    if len(clocks) < 3:  # of two clocks, the wrong one may be the middle one
+    if len(clocks) < 3:  # the median of two clocks may be the wrong one
         clocks = [report.clock_at for report in reports.values()]
     return median_low(clocks) if clocks else time()
 

@@ -1,9 +1,10 @@
-"""The rule that finds the role which a name means, in whatever form people type the name.
+"""Maps a role name, in whatever form it was typed, to the stored role.
 
-The rule has two steps. `name_of` chooses among the Unicode forms of a name (see `consensus/names.py`), and
-every operation takes that step. `meant` is for names that a person has typed: earlier versions also stored
-names with invisible characters, as pasted from a web page. The visible characters alone reach such a role,
-unless a role is in use under exactly the typed name. Elections never take that step (see `role_names.py`).
+There are two steps. `name_of` chooses among the Unicode forms of a name (`consensus/names.py`), and applies
+to every operation. `meant` is for names typed by users. Older versions also stored names with invisible
+characters, for example when pasted from a web page. Typing only the visible characters finds such a role,
+unless a role with exactly the typed name is in use. Elections never use this second step (see
+`role_names.py`).
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -43,7 +44,7 @@ class Resolver:
         return {form: tenure for form in forms if (tenure := self._tenure_of(form)).term}
 
     def meant(self, name: str) -> tuple[str, Tenure]:
-        """Return `name`, a result of `name_of`, and its tenure; for an unused name, those of a look-alike."""
+        """Return `name` (a result of `name_of`) and its tenure, or a look-alike's if `name` is unused."""
         tenure = self._tenure_of(name)
         other = self.look_alike(name) if tenure.is_unused else None
         return (name, tenure) if other is None else (other, self._tenure_of(other))

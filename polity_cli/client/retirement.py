@@ -1,4 +1,4 @@
-"""Retires a role once its job or service has been removed from its last node."""
+"""Forgets a role once its job or service has been removed from the last node."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -17,7 +17,7 @@ _REASON = "removed from its last node"
 
 
 class RoleRemoval(NamedTuple):
-    """The role stays for the `nodes` that still have its work, or else because of an `obstacle`."""
+    """Why a role was kept: the `nodes` on which it is still set up, or another `obstacle`."""
 
     nodes: tuple[str, ...] = ()
     obstacle: str = ""
@@ -28,9 +28,10 @@ class RoleRemoval(NamedTuple):
 
 
 def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) -> RoleRemoval:
-    """Call this after removing the work from this node. Raises PolityError.
+    """Forget the role if no node uses it. Call this after the local removal. Raises PolityError.
 
-    Each node clears its own report before it reads the others. So of several removals at once, one sees none.
+    Each node clears its own report before it reads the others, so at least one of several concurrent removals
+    finds no remaining users.
     """
     clear_role(session, role, [session.node])
     users = other_users(session, role, deadline)
@@ -64,7 +65,7 @@ def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "
 
 
 def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: Deadline) -> list[str]:
-    """Return the other nodes of whose work these reports say nothing. Raises PolityError."""
+    """Return the other nodes for which there is no usable report. Raises PolityError."""
     # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
     known = {member.name for member in session.members()}
     known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
@@ -73,5 +74,5 @@ def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: 
 
 
 def _is_set_up(work: WorkReport) -> bool:
-    """A tie whose supervisor is stopped returns with the next boot."""
+    """Return whether the work is still set up. A stopped managed service is, because it returns at boot."""
     return work.origin == Origin.TIE or work.phase != Phase.ENDED

@@ -1,10 +1,10 @@
-"""Resolves role names by asking the voters (the rule is in `resolver.py`), and checks the names of new roles.
+"""Resolves role names by querying the voters (see `resolver.py`), and validates the names of new roles.
 
-An election is never redirected to a role that looks alike, because two nodes that type the same name could
-then each win a role: nodes of earlier versions stand for the name as typed, and the look-alike may be
-forgotten between the two elections. Instead, an election that would create a second role fails, and its error
-names the existing role. It does no harm if only some nodes refuse, since every election that does take place
-is for exactly the typed name.
+An election is never redirected to a role that looks the same, because two nodes that type the same name could
+then each win a role: older versions use the name as typed, and the look-alike may be forgotten between the
+two elections. Instead, an election that would create a second role fails with an error that shows the
+existing one. It is harmless if only some nodes refuse, because every election that does take place uses
+exactly the typed name.
 """
 
 from collections.abc import Iterator, Sequence
@@ -76,7 +76,8 @@ class RoleNames:
         name = current_form(role, forms, holder=holder, forgets=forgets)
         if len(forms) > 1:
             self._elected[name] = next(iter(forms))
-        elif not role.isascii():  # a lasting process may be asked for any number of names
+        # Do not cache ASCII names, because a long-running process may see any number of them.
+        elif not role.isascii():
             self.remember_name(role, name)
         return name
 

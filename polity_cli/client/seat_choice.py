@@ -1,4 +1,4 @@
-"""Chooses the seats that an election or a resignation concerns, if a role has several (`seats.py`)."""
+"""Chooses which seats to acquire or release when a role has several (`seats.py`)."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,7 @@ Operation = Callable[..., Outcome]
 
 
 class SeatChoice:
-    """Runs an operation seat by seat. `seating` is the latest news, and `changed` the seats that said yes."""
+    """Runs an operation seat by seat. `seating` is the latest state, and `changed` lists the successes."""
 
     def __init__(self, session: Session, role: str, seats: int, operation: Operation) -> None:
         self.seating = Seating(role, [])
@@ -30,12 +30,12 @@ class SeatChoice:
         self.seating = seats_to_stand_for(self._session, role, names, deadline)
         for seat in self._seats_to_elect(take_over):
             outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
-            if outcome.verdict is not Verdict.LOST:  # after an unknown outcome, this node might get two seats
+            if outcome.verdict is not Verdict.LOST:  # continuing after an unknown outcome could win two seats
                 break
         return outcome
 
     def resign(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        """Give back all seats of this node."""
+        """Release all seats that this node holds."""
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = read_seats(self._session, role, names, deadline)
         resigned = None
@@ -50,7 +50,7 @@ class SeatChoice:
         return outcome
 
     def _seats_to_elect(self, take_over: bool) -> list[Seat]:
-        """Return this node's seats, and then the vacant ones. If none can be won, one yields the refusal."""
+        """Return this node's seats, then the vacant ones. If there are none, return one to get its error."""
         vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
         candidates = [*self._own(), *vacant]
         if take_over:
@@ -61,7 +61,7 @@ class SeatChoice:
         return candidates
 
     def _seats_to_resign(self) -> list[Seat]:
-        """Return this node's seats. If it has none, one other seat yields the refusal."""
+        """Return this node's seats. If it has none, return another seat to get its error."""
         if own := self._own():
             return own
         others = self.seating.held or self.seating.seats

@@ -1,4 +1,4 @@
-"""The seats of a role that several nodes may hold at once.
+"""Implements seats, which allow several nodes to hold a role at once.
 
 A seat is an ordinary role: seat 1 is ROLE itself, and the others are `ROLE#2`, `ROLE#3` and so on. Each
 caller uses only its first N seats. So callers need not agree on N, and the highest N limits them all.
@@ -18,7 +18,7 @@ from polity_cli.system.clock import Deadline
 
 
 class Seat(NamedTuple):
-    """`role` is the seat's name as the voters know it."""
+    """One seat of a role. `role` is the seat's name in the voters' spelling."""
 
     number: int
     role: str
@@ -38,7 +38,7 @@ class Seating(NamedTuple):
 
     @property
     def is_paused(self) -> bool:
-        """A pause of the first seat closes all seats."""
+        """Whether seat 1 is paused, which pauses all seats."""
         return self.seats[0].tenure.is_paused
 
     def note_on_others(self) -> str:
@@ -122,7 +122,7 @@ def read_seats(session: Session, role: str, names: Sequence[str], deadline: Dead
 
 
 def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
-    """Like `read_seats`, but all seats are vacant if the election has yet to found the polity."""
+    """Call `read_seats`, but treat all seats as vacant if the cluster is not bootstrapped yet."""
     try:
         return read_seats(session, role, names, deadline)
     except NotFounded:
@@ -130,7 +130,7 @@ def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadli
 
 
 def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:
-    """The error of a candidate that finds no seat. With `takes_over`, a dead run needs no person's help."""
+    """Return the error for when all seats are taken. With `takes_over`, a dead run needs no operator."""
     role = seating.role
     held = seating.held
     if seating.is_paused:
@@ -158,7 +158,7 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
 
 
 def note_on_quorum(session: Session, role: str, seats: int) -> str:
-    """A note if the polity would not survive a reboot of all holders at once; otherwise empty."""
+    """Return a warning if rebooting all holders at once could lose the quorum, or ""."""
     roll = session.electorate().current
     if seats <= roll.n - roll.q:
         return ""

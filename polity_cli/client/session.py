@@ -1,7 +1,7 @@
-"""A user's access to a polity through the local Serf agent: elections, queries and everything else on roles.
+"""Provides `Session`, which runs elections, queries and all other operations on roles.
 
-A session gathers what an operation needs (the electorate, the role's stored name, a hint from this node's
-ledger) and runs the operation to its outcome. The library adds futures, and the commands add exit codes.
+A session gathers what an operation needs (the voter list, the role's stored name, and a hint from the local
+ledger) and runs it to completion. The library adds futures on top, and the CLI adds exit codes.
 """
 
 import os
@@ -60,15 +60,15 @@ _ROLES_PER_QUERY = 10
 
 
 class Session:
-    """Operations on the roles of a polity, for one thread and one piece of work. A `Client` lends it.
+    """Runs operations on roles, for one thread and one task. Get one from `Client.session`.
 
-    Every operation raises BadInput for invalid names, SerfError if the Serf agent fails, NotFounded if there
-    is no polity, Unfit if this node or the electorate has another problem, and NoQuorum if too few voters
-    answer. Without a `deadline`, an operation may take DEFAULT_TIMEOUT_S.
+    Every operation raises BadInput for invalid names, SerfError if the Serf agent fails, NotFounded if the
+    cluster is not bootstrapped, Unfit for other problems with this node or the voter list, and NoQuorum if
+    too few voters reply. Without a `deadline`, the timeout is DEFAULT_TIMEOUT_S.
 
-    If this session founded the polity, `founded` is the first record of the electorate. `connections`,
-    `serf`, `voters`, `records`, `names` and `ledger` are for the modules of this package alone. `ledger` is
-    None if this node has no ledger that this user can write.
+    If this session bootstrapped the cluster, `founded` is the first voter list. `connections`, `serf`,
+    `voters`, `records`, `names` and `ledger` are internal to this package. `ledger` is None if this node has
+    no ledger that this user can write.
     """
 
     def __init__(
@@ -130,7 +130,7 @@ class Session:
         return self._network.last_members
 
     def electorate_of_ledger(self) -> Electorate | None:
-        """The record that this node's voter has entered. A holder's session may ask another polity."""
+        """Return the local voter's list of voters. A holder's session may be using another cluster's."""
         return entered_record(self.ledger) if self.ledger else None
 
     def members(self) -> tuple[Node, ...]:
@@ -163,7 +163,7 @@ class Session:
         self.ledger = None
 
     def lender(self) -> RunFiles:
-        """Opens the files of runs by this node's agent, for a user who cannot write the state directory."""
+        """Return access to run files through the agent, for users who cannot write the state directory."""
         return RunFiles(self.connections.agent)
 
     def file_of(self, kind: str) -> str:
@@ -175,27 +175,27 @@ class Session:
         save_end(self.connections.agent, self.ledger, role, term, polity)
 
     def has_own_voter(self, deadline: Deadline) -> bool:
-        """Whether the agent runs an enrolled voter. Questions about queues then go to that voter alone."""
+        """Return whether the local agent is a voter. If so, queue queries are sent only to it."""
         self._network.enrolled = {voter.node for voter in self.electorate(deadline=deadline).voters}
         has_voter = self.has_agent and self.node in self._network.enrolled
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
 
     def spare_serf(self) -> None:
-        """Use the agent alone if there is one, because this work can wait and a query costs every node."""
+        """Disable the Serf fallback while the agent is available, because Serf queries load every node."""
         self._network.spares_serf = True
 
     def suppress_hook_checks(self) -> None:
-        """Keep hooks from checking the electorate, because the caller is about to change it."""
+        """Stop hooks from checking the voter list, because the caller is about to change it."""
         self._network.serial_entries = lambda: [NO_CHECK, *self.voters.rollbacks.serial_entries()]
 
     def keep_to_own_polity(self) -> None:
-        """Ignore voters of another polity in the same Serf cluster, if this node belongs to a polity."""
+        """Ignore voters of other polity clusters, provided that this node belongs to one."""
         self.voters.ignores_other_polities = self.ledger is not None and self.ledger.me().polity != NO_POLITY
 
     @contextmanager
     def ignoring_other_polities(self) -> Iterator[None]:
-        """Within the block, a voter of another polity in the same Serf cluster fails no operation."""
+        """Within this context, ignore replies from other polity clusters instead of failing."""
         before = self.voters.ignores_other_polities
         self.voters.ignores_other_polities = True
         try:
@@ -205,7 +205,7 @@ class Session:
 
     @contextmanager
     def changing_work_locks(self) -> Iterator[None]:
-        """Outside of this block, an operation that would change a work lock raises BadInput."""
+        """Allow changes to work locks within this context. Elsewhere they raise BadInput."""
         self._changes_work_locks = True
         try:
             yield
@@ -213,7 +213,7 @@ class Session:
             self._changes_work_locks = False
 
     def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
-        """Return the current record of the electorate."""
+        """Return the current voter list."""
         return self.records.require(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
     def elect(
@@ -230,7 +230,7 @@ class Session:
         as_node: str = "",
         mark: bytes = b"",
     ) -> Outcome:
-        """Stand for `role` with this node as the candidate, or with `as_node`.
+        """Run an election for `role`, with this node or `as_node` as the candidate.
 
         The verdict is WON, HELD, LOST, TAKEN, NO_QUORUM or UNKNOWN. `quorum_func` may ask for more votes than
         the electorate's rule. `reason` is shown in the log of the role.
@@ -526,7 +526,7 @@ class Session:
 
     @contextmanager
     def _following(self, deadline: Deadline) -> Iterator[Electorate]:
-        """Yield the electorate for a query, and afterwards adopt any newer record that the query has seen."""
+        """Yield the voter list for a query, and afterwards adopt any newer list that the query saw."""
         electorate = self.records.require(deadline)
         yield electorate
         self.records.follow(electorate)

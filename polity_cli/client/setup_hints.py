@@ -1,4 +1,4 @@
-"""Hints for a Serf cluster on which polity has not been bootstrapped yet."""
+"""Suggests the next step on a Serf cluster where polity has not been bootstrapped yet."""
 
 from collections.abc import Collection
 

@@ -1,4 +1,4 @@
-"""Writes and retires the record of what a role is for (`consensus/uses.py`)."""
+"""Records and clears whether a role is a service, a job or a lock (`consensus/uses.py`)."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -33,7 +33,7 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     lock_stem = f"{uses.stem_of(role)}{Kind.LOCK}"
     if use.kind is Kind.LOCK and any(not other.startswith(lock_stem) for other in others):
         return
-    # In this order, a run that is cut off leaves no record, and the next run starts over.
+    # Clear the old records first. If this is interrupted, no record is left, and the next run starts over.
     _toggle(session, others | {name: own}, deadline)
 
 
@@ -59,7 +59,7 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
     was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
     if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
-        with suppress(PolityError):  # a record of a forgotten role counts for nothing
+        with suppress(PolityError):  # the record of a forgotten role is ignored anyway
             role = session.name_of(role, deadline=deadline)
             if _may_have_record(session, role, deadline) and (records := _in_force(session, role, deadline)):
                 clear_role(session, role)
@@ -73,7 +73,7 @@ def retire(session: Session, role: str, deadline: Deadline) -> None:
 
 
 def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline) -> None:
-    """Put each record in force or retire it, unless another node has just done so."""
+    """Activate each inactive record and deactivate each active one, unless another node just did."""
     for name, tenure in records.items():
         outcome = session.use_slot(name, tenure, uses.next_slot(tenure), deadline=deadline)
         if outcome.tenure is None:

@@ -1,4 +1,4 @@
-"""Finds out who stands by for a role. One voter's answer is mostly enough: the queue is only a hint."""
+"""Reads the queue of standbys for a role. The queue is advisory, so one voter's reply is usually enough."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -60,7 +60,7 @@ def places_by_voter(session: Session, role: str, deadline: Deadline) -> Iterator
 
 
 def _is_in_vain(session: Session, most_sends: int, sends: int) -> bool:
-    """Whether to do without a hint. Slow voters are waited for: a standby without a hint asks far more."""
+    """Return whether to give up. Slow voters are awaited, as a standby without a hint causes more load."""
     return sends >= most_sends and not session.connections.network.expects_answers
 
 
@@ -151,7 +151,7 @@ def has_local_queues(session: Session, deadline: Deadline) -> bool:
 
 
 def is_beaten_here(session: Session, role: str, deadline: Deadline) -> bool:
-    """Whether this node's ledger shows that its agent keeps the role's lease, and so reports its end."""
+    """Return whether the local agent receives the role's heartbeats, and so will announce its expiry."""
     ledger = _voting_ledger(session, deadline)
     return ledger is not None and ledger.is_beaten(role)
 

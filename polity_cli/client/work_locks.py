@@ -1,4 +1,4 @@
-"""Finds out whether a role waits for work that is still on another node."""
+"""Checks whether a role is blocked because its service may still be running on another node."""
 
 from contextlib import suppress
 

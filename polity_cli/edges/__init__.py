@@ -1,4 +1,4 @@
-"""Former names of modules, kept for the programs that import them.
+"""Keeps old module names importable for existing programs.
 
 Each module imports with `*`, so that a program also finds the helpers that `__all__` does not declare.
 """

@@ -1,4 +1,4 @@
-"""The former name of `polity_cli.serf.follow`."""
+"""Keeps the old import path of `polity_cli.serf.follow` working."""
 
 from polity_cli.serf.follow import *
 

@@ -1,4 +1,4 @@
-"""The former name of `polity_cli.serf.client`."""
+"""Keeps the old import path of `polity_cli.serf.client` working."""
 
 from polity_cli.serf.client import *
 

@@ -1,4 +1,4 @@
-"""The former name of `polity_cli.serf.types`."""
+"""Keeps the old import path of `polity_cli.serf.types` working."""
 
 from polity_cli.serf.types import *
 

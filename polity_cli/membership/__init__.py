@@ -1,1 +1,1 @@
-"""Who votes, and how that changes."""
+"""Manages the voter list (the `electorate`): bootstrapping, adding and removing voters, and recovery."""

@@ -1,4 +1,4 @@
-"""The JSON answer of `polity voters`, and advice on the voters' state."""
+"""Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice

@@ -1,4 +1,4 @@
-"""Explains a change of the electorate that was not completed."""
+"""Builds the errors for a change to the voter list that did not complete."""
 
 from polity_cli.client.explain import TRY_AGAIN
 from polity_cli.consensus.reconfiguration_state import (

@@ -1,9 +1,9 @@
-"""Takes a node out of its polity for good, after two separately founded polities met in one cluster.
+"""Permanently removes a node from its polity cluster, after two separate clusters were joined in Serf.
 
-No vote of one polity counts in the other, and two decided histories cannot be merged. So one polity has to
-be given up, node by node. The node first writes the roles and their terms to a file, because resources that
-use the terms as fencing tokens remember them. Then it sets its ledger aside and creates a new ledger.
-The new voter belongs to no polity, and the other polity enrols it like any new node.
+Votes in one cluster do not count in the other, and their histories cannot be merged, so one of them has to be
+dissolved node by node. Each node first writes the roles and their terms to a file, because resources that use
+terms as fencing tokens remember them. It then archives its ledger and creates an empty one. The remaining
+cluster adds it like any new node.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Advice for an electorate in which no voter may fail."""
+"""Gives advice for a cluster that cannot tolerate the failure of any voter."""
 
 from polity_cli.consensus.electorate import Electorate, VoterSet
 

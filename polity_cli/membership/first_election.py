@@ -1,4 +1,4 @@
-"""An election that founds the polity first if the cluster has none."""
+"""Runs an election, and bootstraps the cluster first if necessary."""
 
 from collections.abc import Callable
 from functools import partial

@@ -1,4 +1,4 @@
-"""Founds a polity: the nodes with the voters' tag agree on the first record of the electorate."""
+"""Bootstraps a cluster, by having the nodes with the voter tag agree on the first voter list."""
 
 from collections.abc import Iterable, Mapping
 

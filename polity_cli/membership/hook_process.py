@@ -1,7 +1,7 @@
-"""The process that `polity-hook` starts to call absent voters (`rejoin.py`), as an agent would.
+"""Reconnects to missing voters (`rejoin.py`) on a node that uses `polity-hook` instead of the agent.
 
-A node with the hook should run nothing but Serf. So the process exits once the node sees a quorum. The voters
-that are still absent then see none, and go on calling.
+Such a node should run no daemon other than Serf, so this process exits once the node sees a quorum. Any
+voters that are still missing then have no quorum, and keep trying from their side.
 """
 
 import os

@@ -1,22 +1,23 @@
-"""Changes the electorate automatically to match the cluster.
+"""Updates the voter list automatically to match Serf membership.
 
-    a member with the voters' tag answers      it is enrolled
-    a node came back without its ledger        its new voter replaces the old one
-    a node left Serf on purpose                it is removed, but only after `leave_grace_s`, because a
-                                               restart of the service looks the same
-    a node is drained                          it is neither removed nor newly enrolled
-    a node failed                              it stays, unless `strike_failed_after_s` is set
-    a change was started and not completed     it is completed
+- A responding node with the voter tag is added.
+- If a node returns without its ledger, its new voter replaces the old one.
+- A node that left Serf gracefully is removed, but only after `leave_grace_s`, because a service restart looks
+  the same.
+- A drained node is neither removed nor added.
+- A failed node is kept, unless `strike_failed_after_s` is set.
+- An interrupted change is completed.
 
-Every change is decided by consensus. None is made that would leave too few voters answering, or after which
-fewer voters may fail: so one of three or five voters stays enrolled until another node has joined.
+Every change is decided by consensus. A change is not made if it would leave too few responding voters or
+reduce fault tolerance. With three or five voters, a departed one therefore stays on the list until another
+node has joined.
 
-Agents check every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process that
-checks (`hook.py`). That process runs until each node that has left, and can be spared, is back or removed.
+Agents check every `tend_every_s` seconds. On nodes that have only the hook, the hook starts a process for the
+check (`hook.py`). It runs until every departed node that can be removed has returned or been removed.
 
-A file beside the ledger records since when nodes are absent, so that the grace period continues across
-processes. Its modification time is the time of the last check. Serf forgets absent nodes after a day and when
-it restarts; then only the voters know who left (`departures.py`).
+A file next to the ledger records since when each node has been absent, so that the grace period continues
+across processes. Its modification time is the time of the last check. Serf forgets absent nodes after a day
+or a restart, after which only the voters know who left (`departures.py`).
 """
 
 import json

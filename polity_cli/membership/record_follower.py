@@ -1,8 +1,8 @@
-"""Keeps the record of the electorate up to date on a node that does not vote.
+"""Keeps the voter list up to date on a node that does not vote.
 
-Voters get each record from the node that changes the electorate. A non-voter fetches the record when its
-agent starts, and when Serf brings it a message of a later epoch. Each change ends with such a message
-(`client/electorate.py`), and so does each announcement. In between, a non-voter sends nothing.
+Voters receive each new list from the node that makes the change. A non-voter fetches it when its agent
+starts, and when Serf delivers a message from a later epoch. Each change ends with such a message
+(`client/electorate.py`), and each announcement is one too. At other times a non-voter sends nothing.
 """
 
 import random

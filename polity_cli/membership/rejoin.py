@@ -1,14 +1,15 @@
-"""Brings nodes together that Serf would leave apart.
+"""Reconnects nodes in the cases where Serf would leave the cluster partitioned.
 
-Serf stops retrying at its first success, calls no node that has left, and forgets a failed node after a day.
-So each node keeps the addresses of the voters, and makes Serf join those that it does not show alive:
+Serf stops retrying a join after its first success, never contacts a node that has left, and forgets a failed
+node after a day. Each node therefore stores the voters' addresses, and tells Serf to join those that it does
+not show as alive:
 
-    a voter that sees a quorum     calls the other enrolled voters
-    a voter without a quorum       calls every address that it knows, also those in Serf's own files
-    a node that does not vote      does the same, but only while it sees no voter: voters call each other
+- A voter that sees a quorum contacts the other voters.
+- A voter without a quorum tries every address that it knows, including those in Serf's own files.
+- A non-voter does the same, but only while it sees no voter at all, because voters contact each other.
 
-A node that has joined during a voter's absence asks the other nodes for that voter's address, because the
-two may one day be all that is left of a quorum. A meeting decides nothing, so no promise depends on it.
+A node that joined while a voter was absent asks the other nodes for that voter's address, because the two may
+one day be needed for a quorum. Reconnecting decides nothing, so no safety guarantee depends on it.
 """
 
 import os

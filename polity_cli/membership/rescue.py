@@ -1,19 +1,19 @@
-"""`polity voters rescue`: makes one voter's ledger the whole electorate, on an operator's decision.
+"""Implements `polity voters rescue`, which rebuilds a cluster from a single voter's ledger.
 
-`consensus/rescue.py` explains why, and computes the new content. This module applies it to the ledger's file,
-under the ledger's write lock and before any other process can see any of it:
+`consensus/rescue.py` explains why, and computes the new contents. This module applies them under the ledger's
+write lock, before any other process can see them:
 
-1. It copies the ledger to a file beside it, with the date in the name.
-2. It writes a JSON record of the rescue beside the ledger: who did it, and which roles it affects.
+1. It copies the ledger to a dated file in the same directory.
+2. It writes a JSON report next to the ledger: who ran the rescue, and which roles it affects.
 3. It rewrites the ledger in one transaction.
 
-After a crash before the end of step 3, the ledger is unchanged. A copy and a record may remain, but
-their names have the id of a polity that never came to exist, so `reports_on` ignores them. The hook or agent
-may run during a rescue, because each of its answers is a transaction too.
+A crash before the end of step 3 leaves the ledger unchanged. A copy and a report may remain, but their names
+contain the ID of a cluster that was never created, so `reports_on` ignores them. The hook or the agent may
+keep running during a rescue, because each of its replies is a transaction too.
 
-After the rescue, the voter takes no part in the old polity, so the copy remains its latest state there.
-Unlike any other copy of a ledger, this copy may therefore be restored, which undoes the rescue. Restoring is
-safe only if no other node was enrolled since, and no resource has seen a term of the new polity.
+After the rescue, the voter no longer takes part in the old cluster, so the copy remains its latest state
+there. Unlike any other ledger backup, this copy may therefore be restored, which undoes the rescue. That is
+safe only if no other voter has been added since, and no resource has seen a term from the new cluster.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""The agent's care of the electorate: it calls absent voters, and follows the changes of the cluster."""
+"""Runs the agent's membership loops, which reconnect to missing voters and update the voter list."""
 
 import random
 import threading

@@ -1,8 +1,8 @@
-"""Lists the voters and their state, and changes the electorate.
+"""Lists the voters and their state, and changes the voter list.
 
-A `VoterChange` (`consensus/enrolment.py`) says which voters to add or remove, and a `VoterSetPlan` shows its
-effect. Consensus decides the change (`consensus/reconfiguration.py`). Other nodes may change the electorate
-at the same time. A change under way is completed first, and the wish is then applied to the new electorate.
+A `VoterChange` (`consensus/enrolment.py`) specifies which voters to add or remove, and a `VoterSetPlan` shows
+the effect. The change is decided by consensus (`consensus/reconfiguration.py`). If another node has a change
+in progress, that is completed first, and the requested change is then applied to the result.
 """
 
 from collections.abc import Collection, Iterable, Mapping

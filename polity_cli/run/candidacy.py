@@ -1,4 +1,4 @@
-"""Wins a role for a run, in a term that no other run shares."""
+"""Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
 from polity_cli.client.session import Session
@@ -23,16 +23,16 @@ from polity_cli.system.clock import Deadline
 
 
 class HolderInDoubt(LostElection):
-    """The holder may be dead, or may leave this job's slot free. Even a job that does not wait retries."""
+    """The holder may be dead, or may not use this job's slot, so even a job without --wait retries."""
 
 
 class Candidacy:
-    """The elections of one run. `lost_in` is the tenure of the holder if the last election was lost."""
+    """Runs the elections of one run. After a lost election, `lost_in` is the winner's tenure."""
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
         self._watches: dict[str, HolderWatch] = {}
-        """By the name of the seat."""
+        """The lease observer for each seat name."""
         self.lost_in: Tenure | None = None
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
@@ -66,10 +66,10 @@ class Candidacy:
         return self._start_term(session, job, lock, tenure, deadline)
 
     def _elect(self, session: Session, job: Job, deadline: Deadline) -> Outcome:
-        """Stand for the role. A job that may wait retries quickly while a new cluster's voters start."""
+        """Request the role. With --wait, retry quickly while the voters of a new cluster start."""
         while True:
             try:
-                # The slot is spared here, and used just before the command starts.
+                # Leave the slot free for now. It is marked as used just before the command starts.
                 return elect_or_found(
                     session,
                     job.role,
@@ -81,7 +81,7 @@ class Candidacy:
                     default_rule=SimpleMajority if job.is_block else None,
                 )
             except (NoQuorum, FoundingRefused) as error:
-                # The stand-by retries too, and does not keep the other commands of this node waiting.
+                # Leave the retry to the standby loop, which does not block other local commands.
                 if session.is_crowded:
                     raise
                 if not job.wait or deadline.left_s() <= RETRY_S or self._frontend.stop.is_set():
@@ -96,7 +96,7 @@ class Candidacy:
 
         No other node can win the role in between. Raises Busy if another run on this node uses the role.
         """
-        lock.clear()  # an agent must not give another run's role back if the next query fails
+        lock.clear()  # if the next query fails, the agent must not release a role that another run is using
         if is_run_here(session, job.role, held, Deadline(job.query_timeout_s)):
             raise _busy(job.role, session.node)
         self._frontend.before_own_term(session, job.role, held)
@@ -117,7 +117,7 @@ class Candidacy:
         return _tenure_after_transfer(session, job, outcome)
 
     def _contest(self, session: Session, job: Job, lock: RunLock, lost: Outcome) -> Tenure | None:
-        """Take the role if the holder's lease is over and the job allows it. Otherwise raise LostElection."""
+        """Take over if the holder's lease has expired and the job allows it, or raise LostElection."""
         held = lost.tenure
         assert held is not None
         if job.is_skipped_in(held):
@@ -130,7 +130,7 @@ class Candidacy:
         raise lost_to(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
 
     def _judge_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
-        """Return whether the holder lives. The voters are asked only if the answer matters to this job."""
+        """Determine whether the holder is alive. Query the voters only if that affects this job."""
         if job.role not in self._watches or self._watches[job.role].term != held.term:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
             if _may_spare_slot(job, held):
@@ -140,10 +140,10 @@ class Candidacy:
         return LeaseVerdict.STAYS
 
     def _is_worth_a_retry(self, session: Session, job: Job, held: Tenure) -> bool:
-        """Return whether to find out more about a holder in doubt.
+        """Return whether to keep checking a holder that may be dead.
 
-        A block that does not wait gives up, because a later block takes over once the lease is over. It needs
-        patience only for a dead holder without a lease.
+        A non-waiting block normally gives up, because a later block takes over once the lease expires. It has
+        to keep checking only if the holder died before it recorded a lease.
         """
         if not job.is_block or job.wait or _may_spare_slot(job, held):
             return True
@@ -209,7 +209,7 @@ def lost_to(
     assert outcome.tenure is not None
     if outcome.tenure.is_paused:
         return error
-    # A dead holder calls for a person, unless the job will take the role over by itself.
+    # A dead holder requires an operator, unless this job will take over automatically.
     needs_help = error.is_gone and not (job.takes_over and outcome.tenure.is_leased)
     return kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
 

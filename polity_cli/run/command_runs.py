@@ -1,4 +1,4 @@
-"""The runs that one `polity run` makes for its command, and their results."""
+"""Creates a run for each attempt of a `polity run` command, and collects the results."""
 
 from collections.abc import Callable
 from enum import StrEnum
@@ -20,7 +20,7 @@ from polity_cli.system.disks import hung_disk
 
 
 class RunOutcome(StrEnum):
-    """What has become of the command of a run that has held its role."""
+    """What happened to the command after the role was acquired."""
 
     NOT_STARTED = "not_started"
     LOST = "lost"
@@ -36,16 +36,16 @@ class RunResult(NamedTuple):
 
 
 class Started(NamedTuple):
-    """A run that has started the command, and how that has ended."""
+    """A run that started its command, and the result of that command."""
 
     run: Run
     ended: Ended
 
 
 class CommandRuns:
-    """Makes a `Run` for each attempt, and keeps what the report needs.
+    """Creates a `Run` for each attempt, and keeps the data for `--report`.
 
-    `failures` are the exceptions that the process outlives, so that the run must be closed.
+    `failures` lists the exceptions that the process survives, after which the run has to be closed.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class CommandRuns:
 
     @property
     def is_slot_free(self) -> bool:
-        """Whether the latest run has won a slot's first attempt, and has given the role back."""
+        """Whether the latest run won the first attempt of a slot, and then released the role."""
         run = self.latest
         return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.given_back
 
@@ -124,14 +124,14 @@ def result_of(ended: Ended) -> RunResult:
 
 
 def leaves_work_undone(error: PolityError) -> bool:
-    """Return whether a conflict means that no node runs the command, so that a person must hear of it."""
+    """Return whether a conflict means that no node runs the command, so it has to be reported."""
     if isinstance(error, LostElection):
         return error.is_gone
     return isinstance(error, SlotTaken) and error.is_news
 
 
 def check_machine(job: Job, settings: Settings) -> None:
-    """Raise PolityError if this machine could not start the job's command, or could not end it."""
+    """Raise PolityError if this machine would be unable to start or to kill the job's command."""
     if not processes.can_be_found():
         raise BadConfiguration(
             "cannot list child processes in /proc, so polity would be unable to stop all of the command's "

@@ -1,14 +1,17 @@
-"""Asks a quorum again and again to confirm the roles that this process holds. One thread does so for all.
+"""Renews the leases of all roles that this process holds, using one heartbeat thread.
 
-A confirmation is the same beat twice (`voter/beats.py`), each kept by a quorum. As in `handover.py`, the
-first records the lease, and the second shows that no later tenure was chosen before. A beat never says that a
-role is lost. So a role gets a `Renewer` too while its beats fail, or a later term was seen.
+A confirmation sends the same heartbeat ("beat", see `voter/beats.py`) twice, and a quorum must accept both.
+As in `handover.py`, the first records the lease, and the second proves that no later tenure had been chosen
+by then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which uses
+full queries, while its heartbeats fail or after a later term has been seen.
 
-A renewer costs the voters commits, and may cost all nodes Serf queries. So a late beat gets one
+A renewer is expensive: each voter commits to disk, and every node may have to relay Serf queries. Whether a
+late heartbeat starts one depends on the cause:
 
-- soon, if the agent reports that the paths to a quorum are broken;
-- while the grace still leaves Serf time to repeat queries, if the agent itself is silent: it may hang;
-- never, if the voters are merely slow. They answer beats before anything else.
+- If `polity agent` reports broken connections to a quorum, the renewer starts early.
+- If the agent itself does not respond, it may be hung. The renewer starts while the grace period still leaves
+  enough time to retry Serf queries.
+- If the voters are only slow, no renewer starts, because voters handle heartbeats before anything else.
 """
 
 import os
@@ -35,15 +38,19 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import HEARTBEAT_S
 
 _NEWS_AFTER_S = 0.02
-"""News within this time of a query waits, so short work needs no subscription, and a busy role little."""
+"""The delay before subscribing to a role's changes, so that short holds avoid the cost of a subscription."""
 _LONGEST_PAUSE_S = 5.0
-"""Between beats that fail. Agents of earlier versions take each beat for a malformed message."""
+"""The maximum delay between failed heartbeats. Older agents treat each one as a malformed message."""
 _TICK_S = 0.05
-"""While a beat is unanswered, the thread looks this often for news and for late roles, also new ones."""
+"""How often to check for role changes and overdue roles while a heartbeat is unanswered."""
 _BY_SERF_S = 2.0
-"""Ample for a confirmation by Serf, with a lost query."""
+"""Enough time for a confirmation through Serf, even if one query is lost."""
 _MOST_RENEWING = 16
-"""All roles of a process are late together, and each query needs a session with about five descriptors."""
+"""The limit on concurrent renewals.
+
+All roles of a process become overdue together, and each query needs a session with about five file
+descriptors.
+"""
 _NO_BEATS = (
     "heartbeats require `polity agent`, no voter change in progress, and a lease of at most "
     f"{LONGEST_BEATEN_S} s"
@@ -53,9 +60,10 @@ _Key = tuple[Client, str, bytes]
 
 
 class Confirmer:
-    """Calls `on_answer` in other threads, with the time of each query, and the resulting tenure or error.
+    """Keeps confirming one role in the background.
 
-    Answers may overtake each other. The confirmer stops by itself once `renews` of the holder says no.
+    `on_answer` is called from other threads with the start time of each query and the resulting tenure or
+    error. Results may arrive out of order. The confirmer stops when `renews` returns False.
     """
 
     def __init__(
@@ -71,7 +79,7 @@ class Confirmer:
         self.due_s = held.confirmed_s + self.bounds.check_s
         """The time of the next beat."""
         self.late_s = self.due_s + self.bounds.patience_s
-        """The time at which the role gets a renewer, unless a beat is under way on sound paths."""
+        """When to start a renewer, unless a heartbeat is in flight over healthy connections."""
         self._on_answer = on_answer
         self._renews = renews
         self._confirmed_s = held.confirmed_s
@@ -98,7 +106,7 @@ class Confirmer:
             except BaseException:
                 with _lock:
                     beater.roles = ()
-                    beater.retire()  # a role that has joined meanwhile runs out
+                    beater.retire()  # a role that was added in the meantime will lose its lease
                 raise
         self.is_started = True
 
@@ -134,20 +142,20 @@ class Confirmer:
         return self._renewer is not None
 
     def late_on_sound_paths_s(self, agent_heard_s: float) -> float:
-        """When the role gets a renewer if the agent stays silent after `agent_heard_s`."""
+        """Return when to start a renewer if the agent sends nothing after `agent_heard_s`."""
         bounds = self.bounds
         agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.patience_s)
-        # Serf gets most of the time after a beat: just after nodes have died, it can lose each fifth query.
+        # Reserve most of the time for Serf, which can lose one query in five just after nodes have failed.
         for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.beat_s) / 3)
         last_chance_s = self._confirmed_s + bounds.grace_s - for_serf_s
         return max(self.late_s, agent_missed_s, last_chance_s)
 
     def late_between_beats_s(self) -> float:
-        """When the role gets a renewer while no beat is under way. A slow success is no reason for one."""
+        """Return when to start a renewer while no heartbeat is in flight. Only failures count."""
         return self.late_s if self._failures else inf
 
     def on_beaten(self, asked_s: float) -> None:
-        """Confirm the role as of `asked_s`, because a quorum has kept both beats, and plan the next beat."""
+        """Record that a quorum accepted both heartbeats as of `asked_s`, and schedule the next pair."""
         if self._renewer is not None:
             logger.debug(
                 "%s: no longer renewing the lease on disk, because a quorum accepts its heartbeats",
@@ -158,23 +166,24 @@ class Confirmer:
         self._failures = 0
         self._was_beaten = True
         self._confirmed_s = asked_s
-        # At multiples of the clock, so that all roles of a node share their messages and wake-ups.
+        # Align to multiples of the interval, so that all roles of a node share messages and wake-ups.
         self.due_s = (asked_s // self.bounds.beat_s + 1) * self.bounds.beat_s
         self.late_s = self.due_s + self.bounds.patience_s
         self._on_answer(asked_s, self.held.tenure)
 
     def on_failure(self, *, is_answered: bool) -> None:
-        """Plan the next beat after one that no quorum has kept. `is_answered` if a quorum has replied."""
+        """Schedule a retry after a failed heartbeat. `is_answered` is True if a quorum replied."""
         self._failures += 1
         longest_s = min(self._longest_pause_s(is_answered), _LONGEST_PAUSE_S)
         self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.patience_s / 4, longest_s)
 
     def _longest_pause_s(self, is_answered: bool) -> float:
         if boottime_s() < self._confirmed_s + self.bounds.grace_s:
-            # Renewers cannot carry hundreds of roles, so beats must be back before the last one runs out.
+            # Renewers do not scale to hundreds of roles, so heartbeats must resume within the grace period.
             return self.bounds.patience_s
         if is_answered or self._was_beaten:
-            # The voters know beats. The first only makes them note the lease, and such a note soon ends.
+            # These voters support heartbeats. The first one only registers the lease, so the next must follow
+            # before that registration expires.
             return self.bounds.beat_s
         return inf
 
@@ -201,7 +210,7 @@ class Confirmer:
 
 
 class _HeartbeatThread:
-    """The thread for the roles of one client, node and polity. It ends with the last role."""
+    """Sends heartbeats for the roles of one client, node and cluster, and exits when none are left."""
 
     def __init__(self, key: _Key) -> None:
         self._key = key
@@ -214,7 +223,7 @@ class _HeartbeatThread:
         self.limiters: dict[Bounds, threading.Semaphore] = defaultdict(
             partial(threading.Semaphore, _MOST_RENEWING)
         )
-        """By bounds, so that a short lease never waits behind the patient queries of long leases."""
+        """One semaphore per `Bounds`, so that short leases never queue behind long leases' slow queries."""
         self.changed = Stop()
         """Set when `roles` changes."""
 
@@ -225,7 +234,7 @@ class _HeartbeatThread:
                     self._step(roles, follower)
         finally:
             with _lock:
-                self.retire()  # after a bug; the roles then run out
+                self.retire()  # matters only after a bug; the leases then expire
 
     def retire(self) -> None:
         if _beaters.get(self._key) is self:
@@ -253,7 +262,7 @@ class _HeartbeatThread:
         self._hear_news(follower, min(late_s, follow_s, beat_s) - boottime_s())
 
     def _hear_news(self, follower: Follower, timeout_s: float) -> None:
-        """Wait for news, and have a quorum asked about each role that has a later term in them."""
+        """Wait for change notifications, and query a quorum about each role that has a later term."""
         terms = follower.wait(timeout_s, stop=self.changed)
         if not terms:
             return
@@ -263,14 +272,14 @@ class _HeartbeatThread:
                 role.ask_now(f"a later term, {term}, was announced")
 
     def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
-        """Follow the roles that are old enough. Returns when the next role will be."""
+        """Subscribe to the roles that have been held long enough. Return when the next one is due."""
         from_s = {role: role.held.confirmed_s + _NEWS_AFTER_S for role in roles}
         now_s = boottime_s()
         wanted = {role for role in roles if from_s[role] <= now_s}
         if wanted != self._followed:
             for role in self._followed - wanted:
                 follower.discard(role.lease.role)
-            # All are added again, because a role that has ended may have had the name of one that goes on.
+            # Add all of them again, because a released role may have the same name as one that is still held.
             for role in roles:
                 if role in wanted:
                     follower.add(role.lease.role)
@@ -278,7 +287,7 @@ class _HeartbeatThread:
         return min((at_s for at_s in from_s.values() if at_s > now_s), default=inf)
 
     def _help_late_roles(self, late_s: Callable[[Confirmer], float], why: str) -> float:
-        """Give a renewer to each role that is late. Returns when the next role will be."""
+        """Start a renewer for each overdue role. Return when the next role becomes overdue."""
         now_s = boottime_s()
         for role in self.roles:
             if late_s(role) <= now_s:
@@ -286,7 +295,7 @@ class _HeartbeatThread:
         return min(map(late_s, self.roles), default=inf)
 
     def _help_during(self, beat: SentBeat) -> float:
-        """Like `_help_late_roles`, by what the agent says about this unanswered beat."""
+        """Call `_help_late_roles` with deadlines that reflect the agent's reports on this heartbeat."""
         if beat.expects_quorum:
             return self._help_late_roles(
                 lambda role: role.late_on_sound_paths_s(self._agent_heard_s),
@@ -325,7 +334,7 @@ class _HeartbeatThread:
         return role.bounds.lease_s <= LONGEST_BEATEN_S
 
     def _await(self, beat: SentBeat, asked_s: float, follower: Follower) -> list[RunningLease]:
-        """Wait for the answers to a beat, and return the leases that a quorum has kept."""
+        """Wait for the replies to a heartbeat, and return the leases that a quorum accepted."""
         while beat.silent and len(beat.kept()) < len(beat.message.leases):
             roles = self.roles
             if not roles:
@@ -354,7 +363,7 @@ def _limit_of_beat_s(beat: SentBeat, roles: Sequence[Confirmer]) -> float:
 
 def _forget_beaters() -> None:
     global _lock
-    _lock = threading.Lock()  # the old lock's owner may be a thread that the child lacks
+    _lock = threading.Lock()  # the old lock may be held by a thread that does not exist in the child
     _beaters.clear()
 
 

@@ -1,4 +1,4 @@
-"""What connects a run to its user: the request to stop, and messages while the run waits."""
+"""Defines how a run interacts with its caller: stop requests and progress messages."""
 
 import logging
 from collections.abc import Callable, Iterator
@@ -14,9 +14,10 @@ from polity_cli.system.stop import Stop
 
 
 class Frontend:
-    """The frontend of a run inside a program, which logs. `polity run` overrides it.
+    """The default frontend, which writes to the log. `polity run` subclasses it.
 
-    `stop` ends a run whose work has not started yet. `log` returns the logger, which may be replaced.
+    Setting `stop` cancels a run whose work has not started. `log` is a function because the application may
+    replace its logger.
     """
 
     def __init__(self, stop: Stop | None = None, log: Callable[[], logging.Logger] = lambda: logger) -> None:
@@ -25,7 +26,7 @@ class Frontend:
 
     @property
     def was_signalled(self) -> bool:
-        """Whether the user has asked the run to stop while it gave the role back."""
+        """Whether a stop signal arrived while the run was releasing the role."""
         return False
 
     def session(self, client: Client, timeout_s: float) -> AbstractContextManager[Session]:
@@ -34,22 +35,22 @@ class Frontend:
 
     @contextmanager
     def giving_back(self, held: HeldRole) -> Iterator[Stop]:
-        """Surround giving the role back. Yields a stop of its own, since a stopped run gives back too."""
+        """Wrap the release of the role. Yields a new `Stop`, because a stopped run must still release."""
         yield Stop()
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
-        """Hear of a tenure that was given to this node, before the run replaces it. May raise PolityError."""
+        """Inspect a tenure that was given to this node before the run replaces it. May raise PolityError."""
 
     def show_progress(self, text: str) -> None:
         """Show what the run waits for at this moment."""
         self.log().debug("waiting: %s", reworded(text))
 
     def advise(self, text: str) -> None:
-        """Say what the user should know, although it keeps the run from nothing."""
+        """Show a notice that does not prevent the run from continuing."""
         self.report(text)
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
-        """Report why the run waits or has failed. An urgent report needs a person's attention."""
+        """Report why the run is waiting or has failed. An urgent report needs an operator's attention."""
         message = f"{reworded(text)}; {reworded(hint)}" if hint else reworded(text)
         if is_urgent:
             self.log().warning("%s", message)

@@ -1,41 +1,42 @@
-"""Decides how long a new holder waits before it starts its command: until the earlier command has ended.
+"""Computes how long a new holder must wait until the previous holder's command has stopped.
 
-A holder may learn late that it lost the role, and its command takes time to end. So each run has a *lease*.
-Before the command starts, and with every confirmation, the runner does two things in this order:
+A holder may find out late that it has lost the role, and its command takes time to stop. Each run therefore
+has a *lease*. Before the command starts, and at every confirmation, the runner does two things in this order:
 
-1. It records with a quorum of voters how long the command may still run.
+1. It records with a quorum of voters how long the command may keep running.
 2. It asks a quorum who holds the role.
 
-The command may run that long only if both succeed, and the role is still this node's in the same term. The
-watchdog stops the command in time, even if the node is cut off or suspended, or the runner is dead.
+The command may run that long only if both steps succeed, and this node still holds the role in the same term.
+The watchdog stops the command in time, even if the node is partitioned or suspended, or the runner has died.
 
-The next holder asks a quorum for the latest lease and waits until that lease is over. This is enough:
+The next holder asks a quorum for the latest lease and waits until it expires. This is sufficient because:
 
-- The two quorums share a voter, and this voter knew of the lease when the next holder asked. Otherwise the
+- The two quorums share a voter, which knew about the lease when the next holder asked. If it did not, the
   next holder was chosen before step 2, and step 2 would have shown that the role was lost.
-- Only the latest lease counts, because a command starts only after all earlier ones must have ended.
-- The runner counts from the moment it sends the request, and the voter from the moment the request arrives,
-  so the voter's lease ends later. The lease is also a quarter longer than the command's limits, because
-  clocks may run at different speeds.
+- Only the latest lease matters, because a command starts only after all earlier ones must have stopped.
+- The runner counts from when it sends the request, and the voter from when it receives it, so the lease
+  expires later on the voter. The lease is also a quarter longer than the command's limits, to allow for clock
+  drift.
 
-The next holder need not wait in these cases:
+The next holder does not have to wait in these cases:
 
-- The role was *released*: its holder gave it back after its command had ended. The voters decided that
-  together with the vacancy.
-- This is the first tenure.
-- The voter on the lease's node reports that the command of that tenure, or of a later tenure, has ended.
-- The lease belongs to this node, and this process knows that no command runs under it: either this process
-  took the lease and started nothing, or the earlier run was killed and has left no process.
+- The role is marked as *released*: its holder gave it up after the command had stopped. The voters decide
+  this flag together with the vacancy.
+- This is the role's first tenure.
+- The voter on the node that owns the lease reports that the command of that tenure, or of a later one, has
+  exited.
+- The lease belongs to this node, and this process knows that it is unused. Either this process took the lease
+  and started nothing, or the previous run was killed and left no processes.
 
-Each run starts its own tenure (`candidacy.py`), so no two runs share a tenure. Runs in two containers on one
-node can both find that their node holds the role, because no lock keeps them apart. If the first run has a
-lease, the second run sees the lease (`is_run_here`) and leaves the role alone. Otherwise the second run
-starts a new tenure, and the first run learns at its next confirmation that its own tenure is over.
+Each run starts a new tenure (`candidacy.py`), so runs never share one. Runs in two containers on one node
+have no common lock, so both can find that their node holds the role. If the first run has a lease, the second
+sees it (`is_run_here`) and backs off. Otherwise the second run starts a new tenure, and the first learns at
+its next confirmation that it has lost the role.
 
-A change of the electorate hands the running leases on to the new voters (`consensus/reconfiguration.py`). If
-it cannot name them all, it records when the others will be over: `older_s`. The next holder waits for that
-time as well, unless the command of the preceding tenure is known to have ended. The end of an older command
-is not enough, because the remaining voters may not know of a later command.
+When the voter list changes, active leases are copied to the new voters (`consensus/reconfiguration.py`). If
+they cannot all be listed, the rest share one expiry time, `older_s`. The next holder waits for that too,
+unless the command of the immediately preceding tenure is known to have exited. The exit of an older command
+is not enough, because the remaining voters may not know about a later one.
 """
 
 from typing import NamedTuple
@@ -75,7 +76,7 @@ def wait_for_runs(
     if latest.node is None or not left_s:
         return Wait(older_s)
     has_ended = latest.node == session.node and latest.term <= ended_up_to
-    # A dead node must not delay the first lease beyond the wait, or other runs take the role over.
+    # Limit this query. If a dead node delayed our first lease beyond the wait, other runs would take over.
     if not has_ended and not _has_ended(session, role, latest, min(left_s, ANSWER_S)):
         return Wait(max(0, left_s - int(boottime_s() - answered_s)), latest.node, latest.term)
     is_of_preceding_tenure = latest.term >= tenure.term - 2

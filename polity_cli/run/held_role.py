@@ -1,4 +1,4 @@
-"""A role that this node holds for a job: confirming it, recording the end of its command, giving it back."""
+"""Provides the operations on a held role: confirm it, record that its command has exited, and release it."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
@@ -30,15 +30,17 @@ class HeldRole(NamedTuple):
     node: str
     tenure: Tenure
     electorate: Electorate
-    """The electorate that decided the tenure."""
+    """The voter list under which the tenure was decided."""
     lock: RunLock
     confirmed_s: float = 0.0
     """When a quorum last confirmed the tenure, by `boottime_s`. 0 until the command may start."""
     on_phase: Callable[[Phase], object] = lambda phase: None
-    """Hears whether the work starts, is up or stops. It does not block."""
+    """A non-blocking callback for when the work is starting, up or stopping."""
 
     def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:
-        """Borrow a session in which neither a Serf that hangs nor a lost message costs much of the grace."""
+        """Borrow a session with short timeouts, so that a hung Serf or a lost message cannot use up the grace
+        period.
+        """
         grace_s = self.job.bounds.grace_s
         pace = RetryTiming(ask_again_s=min(RetryTiming().ask_again_s, grace_s / 5))
         holding = HolderTerms(
@@ -47,7 +49,7 @@ class HeldRole(NamedTuple):
         return self.client.session(stop, limit_s, holding=holding)
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
-        """Wait for the holders on this node that came earlier, but for `wait_s` at most."""
+        """Queue behind the other holders on this node, for at most `wait_s`."""
         caller = Caller.HOLDER if self.job.bounds.spare_s else Caller.HURRIED
         return admitted(session, caller, limit_s, wait_s=wait_s, expects_backlog=True)
 
@@ -86,7 +88,10 @@ class HeldRole(NamedTuple):
         )
 
     def due_now(self) -> "HeldRole":
-        """Return a copy whose confirmer asks at once. No `Holder` may take its deadline from that copy."""
+        """Return a copy that is due for confirmation now.
+
+        Its `confirmed_s` is artificial, so a `Holder` must never derive a deadline from it.
+        """
         return self._replace(confirmed_s=boottime_s() - self.job.bounds.check_s)
 
     def new_holder(self, stop_s: float | None = None) -> Holder:
@@ -132,7 +137,8 @@ class HeldRole(NamedTuple):
         timeout_s = self.job.timeout_s
         with self.session(min(timeout_s, QUERY_TIMEOUT_S), stop or Stop()) as session:
             try:
-                # The lease must not run out meanwhile, or a take-over would log the command as cut off.
+                # Limit the wait. If the lease expired meanwhile, a failover would log the command as
+                # interrupted.
                 with self.admitted(session, timeout_s, self.job.bounds.spare_s / 2):
                     outcome = session.recall(
                         role,
@@ -148,7 +154,7 @@ class HeldRole(NamedTuple):
                 if released:
                     session.note_end(role, self.tenure.term, self.electorate.polity)
             check_given_back(session, role, outcome)
-        with suppress(BadConfiguration):  # an agent will find nothing to give back, and clear the file
+        with suppress(BadConfiguration):  # the agent will find nothing to release, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
 

@@ -1,15 +1,16 @@
-"""The rule that keeps two holders apart, as a state machine without input or output.
+"""Decides when a holder must stop its work. This pure state machine is what prevents split brain.
 
-A *driver* passes in a quorum's answers, the results of health checks and the time. It then obeys `step`. The
-drivers are `runner.py` for a command, `units/supervisor/` for a unit, and `library/validity.py` for a block.
+A *driver* feeds it quorum replies, health check results and the current time, and then does what `step`
+returns. The drivers are `runner.py` for a command, `units/supervisor/` for a managed service, and
+`library/validity.py` for a block of Python code.
 
-- An answer that names this tenure extends the *deadline* to `grace_s` after the query.
-- The role is lost at the deadline, or at once if an answer names another tenure. A loss is final.
-- The work must stop after a loss, when it is unhealthy, and at its time limit.
-- The work is killed `kill_grace_s` after the deadline at the latest. The next holder waits that long
+- A reply that confirms this tenure extends the *deadline* to `grace_s` after the query was sent.
+- The role is lost at the deadline, or immediately if a reply shows another tenure. A loss is final.
+- The work must stop when the role is lost, when it is unhealthy, and when it reaches its time limit.
+- The work is killed no later than `kill_grace_s` after the deadline. The next holder waits that long
   (`handover.py`).
-- The lease is renewed only before the deadline. A driver that is stuck extends no deadline, so its lease
-  ends.
+- The lease is renewed only before the deadline. A hung driver does not extend the deadline, so its lease
+  expires.
 - While the work is *pinned*, no other node can start it (`pins.py`), so the deadline does not apply.
 """
 
@@ -25,7 +26,7 @@ from polity_cli.run.job import CLOCKS_DIFFER, Job
 TOO_OLD = "its last confirmation is too old"
 """The reason of a loss before the work has started."""
 UNCONFIRMED = "no quorum has confirmed it for "
-"""Starts a reason that logs keep (`reasons.py`), so the text must never change."""
+"""The prefix of a reason that is stored in role logs (`reasons.py`), so it must never change."""
 
 
 class HolderOrder(Enum):
@@ -43,9 +44,10 @@ class Notice(NamedTuple):
 
 
 class Holder:
-    """The work of one tenure, which a quorum has confirmed as of `confirmed_s`. All times are by one clock.
+    """Tracks the work of one tenure, which a quorum confirmed at `confirmed_s`.
 
-    A stop may take `stop_s`, by default the kill grace, as far as the lease covers that.
+    All times must come from the same clock. Stopping may take `stop_s` (by default the kill grace period),
+    but never longer than the lease allows.
     """
 
     def __init__(
@@ -72,7 +74,7 @@ class Holder:
         self._failed_rows = 0
 
     def step(self, now_s: float) -> HolderOrder:
-        """Say what to do now. Call this after each event, and at `wake_s`."""
+        """Return what the driver must do now. Call this after each event, and at `wake_s`."""
         self._expire(now_s)
         if now_s >= self._started_s + self._job.max_runtime_s:
             self.stop(now_s)
@@ -90,7 +92,7 @@ class Holder:
 
     @property
     def expires_s(self) -> float:
-        """The deadline, as far as it applies."""
+        """The effective deadline, which is infinite while the work is pinned."""
         return inf if self.is_pinned else self.deadline_s
 
     @property
@@ -110,7 +112,7 @@ class Holder:
 
     @property
     def covered_until_s(self) -> float:
-        """Until this time the next holder certainly waits."""
+        """The time until which the next holder is guaranteed to wait."""
         return self.expires_s + self._job.bounds.kill_grace_s
 
     @property
@@ -120,7 +122,7 @@ class Holder:
 
     @property
     def wake_s(self) -> float:
-        """When the order changes without any event."""
+        """The time at which the result of `step` changes if no event occurs."""
         if self.is_stopping:
             return self.kill_at_s
         return min(self.expires_s, self._started_s + self._job.max_runtime_s)
@@ -146,7 +148,7 @@ class Holder:
         self.deadline_s = min(self.deadline_s, now_s + self._job.bounds.grace_s)
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError, now_s: float) -> None:
-        """Take the result of a confirmation that began at `asked_s`. Answers may overtake each other."""
+        """Process the result of a confirmation sent at `asked_s`. Results may arrive out of order."""
         self._expire(now_s)
         if self.lost:
             return
@@ -163,7 +165,10 @@ class Holder:
             self.lose(f"{holder} (term {answer.term})", now_s)
 
     def on_checks(self, failures: list[str] | None, now_s: float) -> None:
-        """Take why each new health check has failed, with "" for a success. None if the checker is dead."""
+        """Process health check results: an error text each, or "" for a pass.
+
+        None means that the checker process has died.
+        """
         if failures is None:
             self.fail("the process that runs the checks was killed", now_s)
         for failure in failures or ():
@@ -171,11 +176,11 @@ class Holder:
                 self._count_check(failure, now_s)
 
     def stop(self, now_s: float) -> None:
-        """Have the work stop. Renewals go on until it has ended."""
+        """Request a stop. The lease is still renewed until the work has stopped."""
         self._stopped_s = min(self._stopped_s, now_s)
 
     def fail(self, why: str, now_s: float) -> None:
-        """Have the work stop as unhealthy. Work that is being stopped may well fail, which does not count."""
+        """Stop the work as unhealthy. Failures are ignored if it is already stopping."""
         if not self.is_stopping:
             self.unhealthy = why
         self.stop(now_s)
@@ -186,7 +191,7 @@ class Holder:
         self.stop(now_s)
 
     def on_deadline(self, now_s: float) -> None:
-        """Lose the role. A watchdog may act on a deadline before it hears of the next one."""
+        """Mark the role as lost. The watchdog may enforce a deadline before it receives an extension."""
         silence = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
         self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
 

@@ -1,4 +1,4 @@
-"""What a user asks of `polity run`, and the time limits that its command must keep."""
+"""Defines the options of a run, and the timing limits that its command must observe."""
 
 import signal
 from math import ceil, inf
@@ -15,13 +15,17 @@ from polity_cli.system.clock import DAY_S
 QUERY_TIMEOUT_S = 5.0
 """The usual time limit of a query that a run sends to the voters."""
 LINGER_S = 30.0
-"""Ample for a mailer, and short enough that a daemon left by a job of each minute causes no overrun."""
+"""The default for --linger.
+
+It is long enough to send mail, and short enough that a job that runs every minute and leaves a daemon behind
+does not overrun.
+"""
 CLOCKS_DIFFER = 1.1 / 0.9
 """Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
 
 
 class Bounds(NamedTuple):
-    """Seconds between two confirmations of the role, without any confirmation, and from TERM to KILL."""
+    """The timing of a run: the confirmation interval, the grace period, and the delay from TERM to KILL."""
 
     check_s: float = 5.0
     grace_s: float = 30.0
@@ -29,11 +33,11 @@ class Bounds(NamedTuple):
     given_lease_s: int = 0
     """The lease that the other bounds were derived from; 0 if the lease is derived from them."""
     added_lease_s: int = 0
-    """Other nodes wait this much longer, for a reset of the machine."""
+    """Extra time that other nodes wait, so that a watchdog can reset this machine."""
 
     @staticmethod
     def of_lease(lease_s: int) -> "Bounds":
-        """Return bounds that fit into a lease. On the worst clocks, 0.13 of it is left for the watchdog."""
+        """Derive bounds from a lease. With worst-case clock drift, 13% of it remains for the watchdog."""
         return Bounds(lease_s / 10, 6 * lease_s / 10, lease_s / 10, lease_s)
 
     @staticmethod
@@ -63,7 +67,7 @@ class Bounds(NamedTuple):
 
     @property
     def beat_s(self) -> float:
-        """The time between two confirmations by beats. The shortest lease needs more room for a `Renew`."""
+        """The heartbeat interval. A 1 s lease uses a shorter one, to leave time for a `Renew`."""
         if not self.given_lease_s:
             return self.check_s
         beats_per_lease = 4 if self.given_lease_s > 1 else 8
@@ -71,7 +75,7 @@ class Bounds(NamedTuple):
 
     @property
     def patience_s(self) -> float:
-        """How long beats may fail, or be late on a broken path, before the holder asks in the costly way."""
+        """How long heartbeats may fail, or be late on a broken connection, before a `Renewer` starts."""
         return self.grace_s / 12
 
     @property
@@ -115,9 +119,9 @@ class Job(NamedTuple):
     argv: tuple[str, ...]
     bounds: Bounds = Bounds()
     slot: str = NO_SLOT
-    """As the voters record it, so with the number of a later attempt."""
+    """The slot as the voters record it, including the suffix of a retry."""
     line: str = ""
-    """The cron line of which the slot is a time, if any."""
+    """The cron schedule that the slot was derived from, if any."""
     reason: str = ""
     """The reason that the log of the role shows."""
     connection_options: tuple[str, ...] = ()
@@ -142,21 +146,21 @@ class Job(NamedTuple):
     is_block: bool = False
     """Whether the work is a block of Python in this process, and so cannot outlive the process."""
     is_service: bool = False
-    """Whether the block should always run on some node, which its other options do not show."""
+    """Whether the block should always be running on some node. Its other options do not imply this."""
     retries: int = 0
     """How many attempts may follow the slot's first."""
     retry_delay_s: float = 60.0
-    """Long enough for a database to restart, and short beside the time between two slots of most jobs."""
+    """Long enough for a database to restart, but short compared with the interval of most jobs."""
     is_rerun: bool = False
     """Whether a user asks for one more attempt now."""
     start_within_s: float = inf
     """How long after the time of its slot the command may start."""
     unit: str = ""
-    """The members of a tie, which are the work in place of a command. A failure counts as unhealthy."""
+    """The resources of a managed service, which replace the command. A failed one counts as unhealthy."""
     prefer: str = ""
-    """The home of a service: the node that comes first among its standbys."""
+    """The preferred node of a service, which is first among its standbys."""
     linger_s: float = 0.0
-    """How long the processes that the command leaves behind may work on under the role."""
+    """How long background processes may keep running under the role after the command exits."""
 
     @property
     def plain_slot(self) -> str:
@@ -171,7 +175,7 @@ class Job(NamedTuple):
         return bool(self.line)
 
     def is_skipped_in(self, tenure: Tenure) -> bool:
-        """Say whether a pause ends this run, so that no slots pile up. A retry waits for the pause to end."""
+        """Return whether a pause skips this run, so that slots do not pile up. Retries wait instead."""
         if not tenure.is_paused or not self.slot:
             return False
         if self.attempt > 1 and not self.is_rerun:
@@ -179,14 +183,14 @@ class Job(NamedTuple):
         return self.is_cron_slot or not self.wait
 
     def ends_in(self, tenure: Tenure) -> bool:
-        """Say whether this run has nothing to wait for in this tenure."""
+        """Return whether this tenure makes waiting pointless, because the slot is used or skipped."""
         return tenure.has_had(self.slot) or self.is_skipped_in(tenure)
 
     @property
     def query_timeout_s(self) -> float:
-        """The time limit of a query between the election and the start of the command.
+        """The timeout for a query between the election and the start of the command.
 
-        Slow voters get much time, because giving up would give the role back. But the command keeps half of
-        its grace, which it needs until the next confirmation.
+        It is generous, because giving up means releasing the role. But it leaves the command half of its
+        grace period, which it needs until the next confirmation.
         """
         return max(QUERY_TIMEOUT_S, min(self.timeout_s, self.bounds.grace_s / 2))

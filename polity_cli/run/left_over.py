@@ -1,4 +1,4 @@
-"""Gives back the roles that killed runs on this node still hold, or may still win."""
+"""Releases the roles that killed processes on this node still hold, or may still win."""
 
 import os
 from collections.abc import Container
@@ -20,31 +20,31 @@ from polity_cli.system.processes import of_environment
 
 _FIRST_RETRY_S = 1.0
 _LONGEST_RETRY_S = 10.0
-"""The agent looks once a second, and a waiter on another node should not wait long after an outage."""
+"""The maximum retry delay. It is short so that standbys do not wait long after an outage."""
 
 
 class _GiveBackAttempts(NamedTuple):
-    """How often the agent has tried to give a role back, and when it tries next."""
+    """How often the agent has tried to release a role, and when it will try next."""
 
     made: int
     next_s: float
 
 
 class AbandonedRoles:
-    """Tells an agent which roles to give back now.
+    """Determines which abandoned roles the agent should release now.
 
-    The role of a command waits for `delay_s`. A run that is restarted meanwhile may find that the command has
-    ended (see `clear`), and then need not wait for the lease.
+    A command's role is released only after `delay_s`. A run that is restarted in that time may be able to
+    prove that the command has exited (see `clear`), and then does not have to wait for the lease.
     """
 
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._place = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
         self._attempts: dict[RunRecord | None, _GiveBackAttempts] = {}
-        """By the content of each file that a killed run has left."""
+        """Keyed by the content of each abandoned run file."""
 
     def due(self) -> set[str]:
-        """Return the roles to give back now, and count that as an attempt for each. Raises OSError."""
+        """Return the roles to release now, and count an attempt for each. Raises OSError."""
         earlier = self._attempts
         self._attempts = {}
         roles = set()
@@ -63,7 +63,7 @@ class AbandonedRoles:
 
 
 def give_back(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:
-    """Give back the `roles` of killed runs, or all of them, for an agent or a hook. Raises PolityError."""
+    """Release the given `roles` of killed runs, or all of them. Raises PolityError."""
     for role, _, lock in orphans(settings.state_dir, settings.namespace, session.node):
         record = lock.record()
         if record is None or (roles is not None and role not in roles):
@@ -79,13 +79,13 @@ def give_back(session: Session, settings: Settings, roles: Container[str] | None
 
 
 def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
-    """Give back the role that the run file names, and empty the file. Raises PolityError.
+    """Release the role that is recorded in the run file, and empty the file. Raises PolityError.
 
-    A run calls this before it stands, for an earlier run, and when it abandons an election of its own that is
-    in doubt. Otherwise that election could win the role later, or the role could be given back as released
-    while the next command already runs.
+    A run calls this before an election, to clean up after an earlier run, and when it abandons an election
+    with an unknown outcome. Otherwise that election could still win later, or the role could be marked as
+    released while the next command is already running.
 
-    Returns the term up to which all commands of the role have ended on this node, as far as that is known.
+    Returns the term up to which all of the role's commands on this node are known to have exited.
     """
     record = lock.record()
     if record is None:
@@ -101,7 +101,7 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
 
 
 def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:
-    """Say whether a search for the variables of a run would find all processes of the earlier command.
+    """Return whether a search for the variables of a run would find all processes of the earlier command.
 
     Only root can read the environment of all processes. And the command of another user may have called
     sudo(8), which removes these variables. A run that borrows the file may be in a container, and a block
@@ -112,16 +112,17 @@ def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:
 
 
 def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> bool:
-    """Say whether the free lock proves that no work runs in the record's term, or in an earlier term."""
+    """Return whether the free lock proves that no work runs in the record's term, or in an earlier term."""
     if not record.free_in or not record.term:
         return False
-    return record.free_in == session.electorate(deadline=deadline).polity  # each polity counts its own terms
+    # Terms of different clusters are unrelated.
+    return record.free_in == session.electorate(deadline=deadline).polity
 
 
 def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
-    """Recall a role that this node may hold in the record's term, or in any if that is 0. False if not.
+    """Recall the role if this node holds it in the record's term (0 means any). Return whether it did.
 
-    The recall is final: an election in doubt must not win the role later, when nothing gives it back.
+    The recall is final, so that a pending election cannot win the role later, when nothing would release it.
     """
     released = _is_ended_block(session, record, deadline)
     if released:  # the role may have moved on, to a holder that waits for this block

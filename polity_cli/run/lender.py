@@ -1,4 +1,4 @@
-"""The agent's side of `transport/lending.py`: its state directory, for processes without access to it."""
+"""Gives other users' processes access to the agent's state directory (see `transport/lending.py`)."""
 
 import os
 from contextlib import suppress
@@ -12,7 +12,10 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 
 
 class RunFileService:
-    """Each method belongs to one thread, and logs its failures."""
+    """Opens run files and records exits on behalf of other processes.
+
+    Each method must always be called from the same thread, and logs its errors.
+    """
 
     def __init__(self, state_dir: str, namespace: str, node: str) -> None:
         self._place = state_dir, namespace, node

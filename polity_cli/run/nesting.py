@@ -1,8 +1,9 @@
-"""Finds the run under whose command this process works.
+"""Detects whether this process was started by the command of another run.
 
-A drain waits for the work on its node, so that work must still get its locks and slots. A nested run wins its
-role, and then checks that the work around it goes on. So it holds its role before that work ends, and a drain
-that has seen the end finds the role in its next list (`maintenance/evacuation.py`).
+A drain waits for running work to finish, so that work must still be able to acquire locks and slots. A nested
+run first wins its role, and then checks that the enclosing work is still running. It therefore holds the role
+before that work finishes, and a drain that has seen the work finish finds the role in its next listing
+(`maintenance/evacuation.py`).
 """
 
 import os
@@ -24,10 +25,10 @@ def enclosing_run() -> tuple[str, int] | None:
 
 
 def is_inside_run(session: Session, deadline: Deadline) -> bool:
-    """Return whether the enclosing run still works on this node. Raises NoQuorum, SerfError.
+    """Return whether the enclosing run is still active on this node. Raises NoQuorum, SerfError.
 
-    Its variables may have been copied. The role's lock alone proves nothing either: a run has the lock before
-    and after its term, when no drain waits for it.
+    The environment variables are no proof, because they may have been copied. Neither is the local lock: a
+    run also holds it before and after its term, when a drain does not wait for it.
     """
     run = enclosing_run()
     if run is None:
@@ -38,6 +39,6 @@ def is_inside_run(session: Session, deadline: Deadline) -> bool:
         return True
     if not has_runner(session.namespace, session.node, role, agent=agent):
         return False
-    # A run of an earlier version does not show its command. But a drain also waits while it has its role.
+    # Older versions do not advertise a running command, but a drain also waits while they hold the role.
     tenure = session.tenure_of(role, deadline=deadline)
     return (tenure.holder, tenure.term) == (session.node, term)

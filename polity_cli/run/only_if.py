@@ -1,4 +1,4 @@
-"""Has a run obey `only_if` of its role's table."""
+"""Runs the `only_if` check from a role's configuration, which decides whether this node is eligible."""
 
 import os
 import signal
@@ -14,7 +14,7 @@ from polity_cli.system.stop import Stop
 
 
 class CheckFailed(NotFit):
-    """The node is unfit for now. `why` is the result of `FitnessCheck.poll`, or a work's own reason."""
+    """The node is currently not eligible. `why` comes from `FitnessCheck.poll` or from the work itself."""
 
     why = ""
 
@@ -39,7 +39,7 @@ def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
 
 
 def _why_unfit(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
-    """Run the check like `_poll`. If SIGCHLD is ignored, `subprocess` would take any end for a success."""
+    """Call `_poll` safely. If SIGCHLD is ignored, `subprocess` would report every exit as a success."""
     if signal.getsignal(signal.SIGCHLD) is not signal.SIG_IGN:
         return _poll(policy, node, stop)
     if current_thread() is not main_thread():  # only the main thread can change a handler

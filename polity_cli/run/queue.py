@@ -1,4 +1,4 @@
-"""A waiting run's place in the queue of its role (`consensus/places.py`), and its position there."""
+"""Maintains a waiting run's entry in the role's queue (`consensus/places.py`), and computes its position."""
 
 import os
 from contextlib import suppress
@@ -18,11 +18,17 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
 PLACE_S = 90
-"""How long a place lasts. Each renewal is a commit on each voter, and has over half a minute to spare."""
+"""The lifetime of a queue entry.
+
+Each renewal costs a commit on every voter, and happens more than 30 s before the entry expires.
+"""
 _MISSING_S = 10.0
-"""A voter loses its places in a reboot. It may also be unable to store them, so it gets a pause."""
+"""The delay before renewing an entry that a voter does not list.
+
+The voter may have rebooted, but it may also be unable to store entries, so do not retry immediately.
+"""
 SILENT_VOTERS_S = 60.0
-"""Voters of earlier versions do not know the questions about a queue, and log each one."""
+"""The retry delay for unanswered queue queries. Older voters do not support them, and log each one."""
 
 
 class Position(NamedTuple):
@@ -33,22 +39,22 @@ class Position(NamedTuple):
 
 
 class QueueView:
-    """The part of a role's queue that concerns one waiter on `node`. Its size is the same in any long queue.
+    """The part of a role's queue that matters to one waiter on `node`. Its size is bounded.
 
-    The view outlasts silent voters. Otherwise each waiter of an overloaded cluster would take itself for the
-    first and stand, and these elections would keep the cluster overloaded.
+    The view is kept when voters stop responding. Otherwise every waiter in an overloaded cluster would assume
+    that it is first and start an election, which would keep the cluster overloaded.
     """
 
     def __init__(self, role: str, node: str) -> None:
         self._role = role
         self._own = Place(node, MAX_TERM, MAX_TERM, 0)
-        """Behind all places, until the run has a place."""
+        """This run's entry. Until it has one, a placeholder that sorts last."""
         self._ahead: list[Place] = []
         self._skipped = 0
         """How many further places are ahead, which the excerpt does not list."""
         self._heard_s = -inf
         self._excerpts_from_s = inf
-        """From when on to ask the voters for excerpts: never, until the queue is seen to be long."""
+        """When to start requesting excerpts instead of the whole queue. Infinite until the queue is long."""
 
     @property
     def is_known(self) -> bool:
@@ -89,14 +95,14 @@ class QueueView:
         return whole.excerpt(self._own)
 
     def forget_if_lapsed(self) -> None:
-        """Forget places that must have lapsed. Call this when a quorum answers, but none shows the queue."""
+        """Drop entries that must have expired. Call this when a quorum replies but no queue is returned."""
         if monotonic() > self._heard_s + PLACE_S:
             self._ahead = []
             self._skipped = 0
             self._heard_s = -inf
 
     def position(self, session: Session) -> Position:
-        """Count the living waiters ahead. Of the skipped ones, the same share lives. Raises SerfError."""
+        """Count the live waiters ahead, extrapolating for the unlisted ones. Raises SerfError."""
         if not self._ahead:
             return Position()
         status = session.status_of({place.node for place in self._ahead})
@@ -106,7 +112,7 @@ class QueueView:
 
 
 class OwnPlace:
-    """A place behind all waiters in `queue`. The voters learn of it at the first `renew`."""
+    """This run's queue entry, initially at the end of `queue`. The first `renew` sends it to the voters."""
 
     def __init__(self, session: Session, role: str, priority: int, queue: RoleQueue) -> None:
         address = own_address(session)
@@ -116,10 +122,10 @@ class OwnPlace:
         self._role = role
         self._renewed_s = -inf
         self._answered = 0
-        """The latest question of a drain that a renewal has answered."""
+        """The latest liveness request from a drain that a renewal has answered."""
 
     def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
-        """Have a quorum record the place, which keeps its ticket even after a lapse. Raises PolityError."""
+        """Record the entry with a quorum. It keeps its ticket even if it had expired. Raises PolityError."""
         session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
         self._renewed_s = monotonic()
         if queue is not None:
@@ -131,7 +137,10 @@ class OwnPlace:
         self._renewed_s = -inf
 
     def wake_others(self, session: Session) -> None:
-        """Have the other waiters read the queue. Agents announce only a leave, so leave an earlier ticket."""
+        """Make the other waiters reread the queue.
+
+        Agents send a notification only when a waiter leaves, so this pretends to leave with an older ticket.
+        """
         earlier = self.place._replace(ticket=self.place.ticket - 2)
         with suppress(PolityError):
             session.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
@@ -148,13 +157,16 @@ class OwnPlace:
         return self._renewed_s + (_MISSING_S if is_missing else every_s)
 
     def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:
-        """Whether a waiter on this node has lost its place. If it is stopped, the agent wakes it in vain."""
+        """Return whether another local waiter's entry has expired.
+
+        That process may be suspended, and still receive the agent's notifications instead of this one.
+        """
         placed = {place.number for place in queue.places if place.node == self.place.node}
         placed.add(self.place.number)
         return any(self._has_waiter(number) for number in range(len(placed) + 2) if number not in placed)
 
     def leave(self, session: Session) -> None:
-        """Tell the voters that the place is given up. If that fails, the place lapses."""
+        """Remove the entry from the queue. If that fails, it expires by itself."""
         with suppress(PolityError):
             session.renew_place(self._role, self.place, 0, deadline=Deadline(ANSWER_S))
 

@@ -1,6 +1,6 @@
-"""Slows down a service that is unhealthy on one node after the other.
+"""Applies a restart back-off to a service that keeps becoming unhealthy on one node after another.
 
-Each unhealthy run exits, and its successor knows nothing of it. So the count comes from the role's log.
+Each unhealthy run exits without telling its successor, so the failures are counted from the role's log.
 """
 
 from collections.abc import Sequence
@@ -14,11 +14,14 @@ from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline, backoff_s
 
 _FIRST_S = 5.0
-"""From one start to the next. It outlasts a restart by systemd."""
+"""The initial delay between starts. It is longer than a restart by systemd takes."""
 _LONGEST_S = 60.0
-"""A repaired service is back after this time."""
+"""The maximum delay, which limits how long a repaired service stays down."""
 _EVERYWHERE = 6
-"""After so many unhealthy runs, a node that has not tried yet waits too, or a large cluster would race."""
+"""After this many failures, nodes that have not tried yet also wait.
+
+Otherwise the service would cycle rapidly through a large cluster.
+"""
 _ENTRIES = 4 * _EVERYWHERE
 """Each run adds two entries to the log, and some runs end in other ways."""
 
@@ -38,9 +41,9 @@ def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tupl
 
 
 def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
-    """Return the pause of `node` at the time `now`, by a log that ends with a vacancy.
+    """Return the remaining delay for `node` at `now`, given a log whose latest entry is a vacancy.
 
-    The pause counts from the start of the last run, so a service that has worked for a while loses no time.
+    The delay counts from the start of the last run, so a service that ran for a while restarts immediately.
     """
     spell = unhealthy_spell(log)
     if len(spell) < 2 or spell[0] != log[0]:

@@ -1,7 +1,7 @@
-"""Keeps the settings of a run up to date, since a run may stand by for months.
+"""Reloads the settings of a run, which may wait as a standby for months.
 
-A mistake in the configuration reaches all nodes at once, so it must not end their waiters. Like the agent, a
-run keeps its last good settings instead.
+A configuration mistake tends to reach all nodes at once, so it must not make the standbys exit. Like `polity
+agent`, a run keeps its last valid settings instead.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ _SERF_LIMIT_S = 1.0
 
 
 class LastGoodSettings:
-    """Gives the client of one run the settings that `load` has last returned in a usable state."""
+    """Keeps a run's client supplied with the most recent valid settings from `load`."""
 
     def __init__(self, client: Client, load: Callable[[], Settings], frontend: Frontend) -> None:
         self._client = client

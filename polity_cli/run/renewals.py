@@ -1,4 +1,4 @@
-"""Carries the confirmer's answers to a holder that one thread drives."""
+"""Passes confirmation results from background threads to the thread that drives a `Holder`."""
 
 from collections import deque
 from collections.abc import Callable
@@ -15,10 +15,14 @@ from polity_cli.system.log import logger, occurrence
 
 
 class Renewals:
-    """The confirmer's threads call `wake` after each answer. The driver then calls `step`.
+    """Queues confirmation results for a `Holder`.
 
-    Another tenure that the driver `tolerates` is no loss, and confirms nothing. The newest is `other_tenure`.
-    Pinned work has no deadline, so it can outlive its polity. It then obeys the node's new polity.
+    The confirmer's threads call `wake` after each result, and the driver then calls `step`. A different
+    tenure for which `tolerates` returns True counts as neither a loss nor a confirmation; the latest one is
+    kept in `other_tenure`.
+
+    Pinned work has no deadline, so it can outlive its cluster, for example during a rescue. It then follows
+    the node's new cluster.
     """
 
     def __init__(
@@ -50,7 +54,7 @@ class Renewals:
             asked_s, answer = self._answers.popleft()
             if isinstance(answer, PolityReplaced) and self.holder.is_pinned:
                 self.held = self.held._replace(electorate=answer.electorate)
-                asked_s = -inf  # that polity has no lease yet
+                asked_s = -inf  # the new cluster has no lease yet
                 answer = answer.tenure
             if isinstance(answer, PolityError) or not self._sets_aside(answer):
                 self.holder.on_answer(asked_s, answer, boottime_s())
@@ -83,7 +87,7 @@ class Renewals:
         )
 
     def _sets_aside(self, tenure: Tenure) -> bool:
-        """Return whether the holder must not hear of this tenure, and keep it in `other_tenure` if so."""
+        """Return whether to hide this tenure from the holder. If so, save it in `other_tenure`."""
         if not self._tolerates(tenure) or self.held.is_held_in(tenure):
             return False
         if self.other_tenure is None or tenure.term > self.other_tenure.term:

@@ -1,4 +1,7 @@
-"""Confirms one role by `Renew` and `who`, which all voters answer, by any way, but only after a commit."""
+"""Confirms a role with `Renew` and `who` queries, as the fallback for heartbeats.
+
+These queries work with every voter and transport, but each renewal requires a commit to disk.
+"""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -16,15 +19,21 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 _SHORTEST_PAUSE_S = 0.02
-"""Even if it is hurried, so that a role that many candidates want causes few queries."""
+"""The minimum delay between queries, even after `hurry`, which limits the load from a contended role."""
 _SHORTEST_LIMIT_S = 0.8
 """By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
 _LAPSED_QUERY_EVERY_S = 20.0
-"""An attempt in vain takes about five queries, so a dozen lapsed roles use a seventh of what Serf carries."""
+"""The interval between Serf attempts after the grace period has expired.
+
+A failed attempt takes about five queries, so a dozen such roles use a seventh of Serf's capacity.
+"""
 
 
 class PolityReplaced(NoQuorum):
-    """This node now belongs to another polity, as after a rescue. That polity has `tenure` for the role."""
+    """This node has joined a different cluster, for example after a rescue.
+
+    `tenure` is the role's state in that cluster.
+    """
 
     def __init__(self, electorate: Electorate, tenure: Tenure) -> None:
         super().__init__("this node now belongs to a different cluster")
@@ -33,12 +42,13 @@ class PolityReplaced(NoQuorum):
 
 
 class Renewer:
-    """`run` asks at once, and then every `check_s` seconds, until it is stopped or `stop` is set.
+    """Renews one role immediately, and then every `check_s` seconds until it is stopped.
 
-    It calls `on_answer` with the time of each query, and the resulting tenure or error. Each query waits
-    until it can enter `limiter`, and is sent only if `goes_on` agrees.
+    `on_answer` receives the start time of each query and the resulting tenure or error. Each query first
+    acquires `limiter`, and is sent only if `goes_on` returns True.
 
-    A role has *lapsed* if its grace is over and it still goes on, as under a pin. Haste then saves nothing.
+    A role has *lapsed* if its work continues after the grace period, for example because it is pinned.
+    Renewing is then no longer urgent.
     """
 
     def __init__(
@@ -116,7 +126,7 @@ class Renewer:
         return boottime_s() > self._confirmed_s + self._held.job.bounds.grace_s
 
     def _check_polity(self, session: Session, limit_s: float) -> None:
-        """Raise PolityReplaced, or another error, if this node has left the polity that gave it the role."""
+        """Raise PolityReplaced, or another error, if this node has left the cluster that granted the role."""
         electorate = session.electorate_of_ledger()
         if electorate is None or electorate.polity == self._held.electorate.polity:
             return
@@ -125,9 +135,9 @@ class Renewer:
         raise PolityReplaced(electorate, tenure)
 
     def _spare_serf(self, session: Session) -> None:
-        """Keep this attempt from Serf, unless a query is due. Raises NoQuorum if there is no other way.
+        """Rate-limit this role's Serf queries. Raises NoQuorum if no other transport is available.
 
-        A node that is cut off would queue its queries, and flood the cluster with them when it is back.
+        A partitioned node would otherwise queue its queries, and flood the cluster when it reconnects.
         """
         electorate = self._held.client.newest(self._held.electorate)
         nodes = alive_nodes(session)

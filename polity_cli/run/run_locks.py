@@ -1,15 +1,14 @@
-"""The locks that keep the runs of a role on this node apart.
+"""Provides the local locks that allow only one run per role on this node.
 
-Each role that is in use here has a file in the state directory. A run keeps the file locked, and writes
-its role and term into it. The kernel releases the lock when the last process that holds it exits, but the
-content stays. So an unlocked file with content marks a role that was left behind: this node holds the role,
-but no run is alive.
+Each role in use has a *run file* in the state directory. A run keeps the file locked, and writes its role and
+term into it. The kernel releases the lock when the last process that holds it exits, but the content remains.
+An unlocked file with content therefore indicates an abandoned role: this node holds it, but no run is alive.
 
-A process with another state directory borrows the file from the agent (`transport/lending.py`).
+A process with a different state directory gets the file from the agent (`transport/lending.py`).
 
-A frozen block keeps its lock for ever. So each role has a *spare* lock, with a file and sockets of its own,
-which a block takes once the lease of the frozen block is over. As for two containers that share no lock, the
-leases then keep the two blocks apart (`run/handover.py`).
+A frozen Python block would keep its lock forever. Each role therefore has a *spare* lock, with its own file
+and sockets, which another block can take once the frozen block's lease has expired. The leases then provide
+mutual exclusion, as they do for two containers without a common lock (`run/handover.py`).
 """
 
 import errno
@@ -32,7 +31,7 @@ with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import fcntl
 
 _RETRY_S = 30.0
-"""The time between attempts to give back a role that was left behind."""
+"""The interval between attempts to release an abandoned role."""
 _LOCK_TIMEOUT_S = 0.3
 """Other processes lock the file for an instant when they read it."""
 _UNUSED_S = 5.0
@@ -62,9 +61,12 @@ class RunRecord(NamedTuple):
     is_block: bool = False
     is_lent: bool = False
     free_in: bytes = b""
-    """The polity, once a block has outwaited all earlier commands. A free lock then proves the term's end."""
+    """The cluster ID, set once a block has waited for all previous commands.
+
+    An unlocked file then proves that the work of this term has stopped.
+    """
     is_tried: bool = False
-    """Whether a hook has started a process to give the role back."""
+    """Whether a hook has started a process to release the role."""
 
 
 class RunLock:
@@ -72,7 +74,7 @@ class RunLock:
 
     The file excludes only processes with the same state directory. So a run also binds two sockets, whose
     names are unique on the machine: `node_socket` excludes runs with other state directories, and
-    `runner_socket` shows that a run has the lock. A process that only gives back the role of a killed run has
+    `runner_socket` shows that a run has the lock. A process that only releases the role of a killed run has
     no `runner_socket`.
     """
 
@@ -95,13 +97,16 @@ class RunLock:
     def write(self, role: str, term: int) -> None:
         """Record that the role is held in this term; term 0 means that it may soon be held.
 
-        Only term 0 is synced to disk, which is enough to give the role back after a crash. Raises
+        Only term 0 is synced to disk, which is enough to release the role after a crash. Raises
         BadConfiguration.
         """
         self._save(RunRecord(role, term, self.is_block, self.is_lent), is_durable=not term)
 
     def note_free(self, role: str, term: int, polity: bytes) -> None:
-        """Record that all commands of earlier terms have ended. Only then may a block's role be released."""
+        """Record that all previous commands have stopped.
+
+        Only then may a block's role be marked as released.
+        """
         if self.is_block:
             with suppress(BadConfiguration):  # after a kill, the next holder then waits for the lease
                 self._save(RunRecord(role, term, True, self.is_lent, polity), is_durable=False)
@@ -131,7 +136,7 @@ class RunLock:
         return None
 
     def close(self) -> None:
-        """Unlock. If the file still names a block's role, the role is given back as released."""
+        """Unlock. If the file still records a block's role, the cleanup marks that role as released."""
         if self.is_block and not self._is_closed:
             fcntl.flock(self.fd, fcntl.LOCK_UN)  # a child may have been forked without Python's knowledge
         self.close_inherited()
@@ -147,7 +152,8 @@ class RunLock:
 
     def _save(self, record: RunRecord, *, is_durable: bool) -> None:
         fields: dict[str, object] = {"role": record.role, "term": record.term}
-        if record.is_lent:  # given the term, earlier versions would take the run for one of the file's owner
+        # Hide the term, or older versions would assume that the run belongs to the file's owner.
+        if record.is_lent:
             fields |= {"term": 0, "lent": record.term}
         if record.is_block:
             fields["block"] = record.free_in.hex()
@@ -261,7 +267,7 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
 @contextmanager
 def showing_command(lock_name: str, term: int) -> Iterator[None]:
-    """Make `has_command` true meanwhile, or until this process is killed."""
+    """Make `has_command` return True within this context, or until this process is killed."""
     fd = None
     with suppress(BlockingIOError):
         fd = _bind(_command_socket(lock_name, term)) if lock_name else None

@@ -1,15 +1,16 @@
-"""What a run knows of the seats of its role, and which seat is next. A role without `--max` has one seat.
+"""Tracks the seats of a role, and decides which one a run requests next. Without `--max` there is one seat.
 
-Hints come from this node's ledger or voter, or else from any voter. They only say when to ask a quorum.
+A *hint* is unconfirmed state from this node's ledger or voter, or from any single voter. *News* is a change
+notification. Both are used only to decide when to query a quorum.
 
-A seat is *open* if it is vacant, if this node holds it and no run uses it, or if the run would take it over
-and the holder's lease seems over. With f seats open, the first f waiters stand at once, each for another
-seat. The next f waiters stand one election later, so a dead waiter costs that long. Nobody is handed a seat,
-so a wrong queue cannot give it to two.
+A seat is *open* if it is vacant, if this node holds it but no run uses it, or if failover is enabled and the
+holder's lease appears to have expired. With f open seats, the first f waiters request them immediately, each
+a different one. The next f waiters follow one election time later, so a dead waiter causes only that much
+delay. Seats are always won by election, so an incorrect queue cannot produce two holders.
 
-Only the waiters that are *near* their turn watch the seats: two for each seat, and one more. The others read
-the hints again when the news show enough hand-overs to bring them near, and else rarely. So a take-over costs
-the same in a queue of any length.
+Only the waiters *near* the front watch the seats: two per seat, plus one. The others refresh their hints
+rarely, or when notifications show enough handovers to bring them near the front. The cost of a failover is
+therefore independent of the queue length.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,20 +29,22 @@ from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s
 
 POLL_S = 0.5
-"""How often a run looks at what nothing announces, while that matters: a lock, a renewal, Serf's members."""
+"""The polling interval for changes that cause no notification: local locks, renewals and Serf membership."""
 DOUBT_S = 1.0
-"""Voters show leases in whole seconds, so an earlier question would learn nothing new."""
+"""The minimum interval between lease queries. Voters report leases in whole seconds."""
 _ANSWERS_PER_ELECTION = 25
-"""An election gets as much time as this many answers of a quorum take."""
+"""The time allowed for an election, in quorum round trips."""
 _ANSWERS_PER_START = 5
-"""A winner needs about this many answers until it has used its slot."""
+"""The approximate number of round trips that a winner needs to mark its slot as used."""
 _READS_PER_ELECTION = 20
-"""While a vacancy lasts, about this many far waiters read the hints in the time of one election."""
+"""While a seat is vacant, about this many waiters from the back refresh their hints per election time."""
 LONGEST_SLEEP_S = 10.0
-"""No news tell a waiter that `only_if` fails, or that the waiters ahead are gone."""
+"""The maximum sleep. Nothing notifies a waiter that `only_if` fails, or that the waiters ahead have died."""
 _SETTLED_S = 5.0
-"""Gossip may lose news, so a waiter without a voter reads this often. After a change it reads more often,
-because the next change may follow soon."""
+"""The refresh interval on a non-voter, needed because gossip may lose notifications.
+
+It is shorter just after a change, because another change may follow.
+"""
 
 
 class SeatState:
@@ -58,7 +61,7 @@ class SeatState:
         self.lease_until_s = 0.0
         """When the lease in the hint ends; 0 if none runs."""
         self.not_before_s = 0.0
-        """The run does not stand for this tenure earlier."""
+        """The earliest time at which to request the seat while it is in this tenure."""
         self.renewed_s = -inf
         """When a hint has last shown a renewal."""
         self._renewed_until_s = 0.0
@@ -71,12 +74,12 @@ class SeatState:
         self.paused_until_s: float | None = None
         """When this vacancy opens, if the service is unhealthy (`relapse.py`); None until the log is read."""
         self.is_refused = False
-        """Only for a run that does not wait: the seat is lost for good."""
+        """For a non-waiting run: the seat is taken, and will not be tried again."""
         self.doubted_s = -inf
-        """Only for a run that does not wait: when an attempt left in doubt whether the holder lives."""
+        """For a non-waiting run: when an attempt could not determine whether the holder is alive."""
 
     def note(self, tenure: Tenure) -> None:
-        """Take the latest tenure. A new one ends all that the run has concluded of the one before."""
+        """Record the latest tenure. If it is new, reset everything derived from the previous one."""
         if tenure == self.tenure:
             return
         if self.tenure is not None:
@@ -107,7 +110,7 @@ class SeatState:
 
     @property
     def is_open(self) -> bool:
-        """As of the last `Seats.next_opening`."""
+        """Whether the seat was open at the last call of `Seats.next_opening`."""
         return self.open_since_s < inf
 
     def is_held_by(self, node: str | None) -> bool:
@@ -124,9 +127,9 @@ class SeatState:
 
 
 class Seats:
-    """The seats of `job`, whose role is spelt as the voters know it. All places are in the `queue` of seat 1.
+    """Tracks all seats of `job`, whose role must use the voters' spelling. They share the queue of seat 1.
 
-    `election_s` is ample time for an election. Set `is_outdated` to have the hints read again.
+    `election_s` is a generous estimate of an election's duration. Set `is_outdated` to refresh the hints.
     """
 
     def __init__(self, session: Session, job: Job) -> None:
@@ -134,11 +137,11 @@ class Seats:
         if job.seats > 1:
             self.names += seat_names(session, job.role, job.seats, Deadline(job.query_timeout_s))[1:]
         self.all = [SeatState(number, name) for number, name in enumerate(self.names, 1)]
-        self.election_s = QUERY_TIMEOUT_S  # as with hooks, until an answer is timed
+        self.election_s = QUERY_TIMEOUT_S  # assume slow hooks until a reply has been timed
         self.is_local = False
         """Whether this node's own voter gives the hints, which costs the cluster nothing."""
         self.is_served = False
-        """Whether this node's agent has news of the seats."""
+        """Whether the local agent sends notifications for the seats."""
         self.is_outdated = True
         self.position = Position()
         self._view = QueueView(job.role, session.node)
@@ -165,13 +168,13 @@ class Seats:
 
     @property
     def slowness(self) -> int:
-        """The factor for this run's pauses, so that a long queue retries little more than a short one."""
+        """The multiplier for retry delays, so that a long queue causes little more load than a short one."""
         return 1 if self.is_near else 1 + self.position.ahead // len(self.all)
 
     def renewed_s(self, asked_s: float) -> float:
-        """Return when all holders were last seen to renew, if a quorum has named them by `asked_s`.
+        """Return when all holders were last seen renewing, provided that none has changed since `asked_s`.
 
-        A voter that gets the renewals would get a change too, and its agent would pass that on.
+        A voter that receives the renewals would also receive a change, and its agent would notify this run.
         """
         are_unchanged = all(seat.lease_until_s and seat.changed_s <= asked_s for seat in self.all)
         return min(seat.renewed_s for seat in self.all) if self.is_served and are_unchanged else -inf
@@ -209,13 +212,13 @@ class Seats:
         return bool(terms) and (self.is_local or still_ahead <= 2 * len(self.all))
 
     def unfilled_at_s(self) -> float:
-        """Return when a vacancy in the news has lasted so long that the waiters ahead may all have left."""
+        """Return when an announced vacancy will have lasted so long that all waiters ahead may have left."""
         vacant = [seat for seat in self.all if seat.hand_overs_heard and seat.heard_term % 2 == 0]
         vacant_since_s = min((seat.heard_s for seat in vacant), default=inf)
         return vacant_since_s + self.election_s * (1 + self.position.ahead / _READS_PER_ELECTION)
 
     def next_opening(self, session: Session, asked_s: float) -> tuple[float, int]:
-        """Return when to stand, and for which seat. A quorum answered at `asked_s`."""
+        """Return when to request a seat, and which one. A quorum last replied at `asked_s`."""
         now_s = monotonic()
         for seat in self.all:
             seat.open_since_s = min(seat.open_since_s, now_s) if self._is_open(session, seat) else inf
@@ -237,7 +240,7 @@ class Seats:
         ahead, ahead_here = self.position
         turns = []
         if own:
-            # Without a quorum's word, the hint may be older than the end of a run here.
+            # Until a quorum confirms it, the hint may predate the release by a local run.
             is_confirmed = asked_s > own[ahead_here % len(own)].open_since_s
             turns.append(self._turn(own, ahead_here, ahead_here if is_confirmed else ahead))
         if free and ahead_here >= len(own):
@@ -245,7 +248,7 @@ class Seats:
         return min(turns)
 
     def _turn(self, seats: Sequence[SeatState], index: int, ahead: int) -> tuple[float, int]:
-        """Return the time and the seat of a run that leaves one election to each round of waiters ahead."""
+        """Return the time and seat for this run, allowing one election for each round of waiters ahead."""
         seat = seats[index % len(seats)]
         rounds_ahead = ahead // len(seats)
         return max(seat.open_since_s + rounds_ahead * self.election_s, seat.not_before_s), seat.number
@@ -283,7 +286,7 @@ class Seats:
 
     @property
     def _has_one_chance(self) -> bool:
-        """Whether the run stands once, for the only seat. That attempt reports who holds the role."""
+        """Whether the run makes one attempt for a single seat. That attempt also reports the holder."""
         return not self._job.wait and len(self.all) == 1
 
     def _opens_at_s(self, seat: SeatState) -> float:
@@ -333,7 +336,7 @@ class Seats:
 
     def _read_every_s(self) -> float:
         every_s = self.election_s * max(0.5, self.position.ahead)
-        if self.is_local:  # news reach the first waiter on this node, and the others look in case it hangs
+        if self.is_local:  # only the first local waiter is notified, so the others poll in case it hangs
             return every_s if self.position.here else inf
         # The slower the voters answer, the less they are asked.
         every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
@@ -381,10 +384,11 @@ class Seats:
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))
 
     def _note_beats(self, session: Session, seat: SeatState, deadline: Deadline) -> None:
-        """Find out whether this node's agent keeps the seat's lease, and will announce its end."""
+        """Determine whether the local agent receives the seat's heartbeats, and will announce the expiry."""
         is_beaten = self.is_local and is_beaten_here(session, seat.role, deadline)
         seat.is_end_news = is_beaten and self.is_served and not self.position.here
         if is_beaten and seat.hint is not None and not session.has_agent:
-            # The note of a dead agent shows a lease for another minute, so only a quorum can tell.
+            # After the agent dies, the ledger shows the lease for another minute, so only a quorum is
+            # reliable.
             seat.hint = seat.hint._replace(lease_ms=0)
             seat.lease_until_s = 0.0

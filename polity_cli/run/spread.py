@@ -1,11 +1,12 @@
-"""Orders the standbys of services in advance, so that the services of one node go to different nodes.
+"""Orders standbys in advance, so that the services of a failed node are spread over several nodes.
 
-A service's *heir* is its first standby. The heir counts what each standby would run without the holder: its
-own services, and those of the holder that it is the heir of. If a standby of the same priority would have at
-least two fewer, the heir goes to the end of the queue.
+The first standby of a service (its *heir*) computes the load that each standby would have if the holder
+failed: its own services, plus those of the holder for which it is first in line. If a standby with the same
+priority would have at least two fewer, the heir moves to the end of the queue.
 
-A take-over by the heir changes none of these counts. So when a node dies or is drained, its services find
-their queues in order, and nobody has anything to decide. Like the queue itself, this concerns no safety.
+A failover to the heir does not change these counts. When a node fails or is drained, the queues are therefore
+already in the right order, and nothing has to be decided. Like the queue itself, this has no effect on
+safety.
 """
 
 from collections import Counter
@@ -32,7 +33,7 @@ from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 
 _BY_LEDGER_S = 30.0
-"""No news tell an heir that other services have moved, so it counts again this often."""
+"""How often to recompute the load, because a standby is not notified when other services move."""
 _BY_QUORUM_S = 120.0
 """The same on a node that must ask the voters."""
 _BETWEEN_STEPS_S = 5.0
@@ -40,7 +41,7 @@ _BETWEEN_STEPS_S = 5.0
 
 
 def priority_of(node: str, configured: int, home: str, *, is_unfit: bool = False) -> int:
-    """Return the priority of a node's place: the home is first, and a node that may fail to start is last."""
+    """Return a node's queue priority. The preferred node (`home`) is first, and `unfit` nodes are last."""
     if is_home(node, home) and not is_unfit:
         return 0
     priority = configured + 1 if home else configured
@@ -62,7 +63,7 @@ def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
 
 
 class CandidateQueue(NamedTuple):
-    """The nodes that may inherit a seat, in serving order. `last_ticket` grows when its queue changes."""
+    """The nodes that can take over a seat, in order. `last_ticket` increases when the queue changes."""
 
     seat: str
     standbys: Sequence[str]
@@ -70,10 +71,10 @@ class CandidateQueue(NamedTuple):
 
 
 def even_heirs(successions: Collection[CandidateQueue], own_services: Mapping[str, int]) -> dict[str, str]:
-    """Return the heir that each seat of one holder should have. `own_services` counts what each node runs.
+    """Return the best first standby for each seat of one holder. `own_services` is each node's current load.
 
-    All heirs compute the same result, so no more of them step back than must. The queues that have changed
-    last give way first, because the news have just woken their heirs.
+    All standbys compute the same result, so only as many move back as necessary. The most recently changed
+    queues are adjusted first, because their standbys have just been woken by a notification.
     """
     heirs = {succession.seat: succession.standbys[0] for succession in successions}
     load = Counter(own_services) + Counter(heirs.values())
@@ -92,15 +93,15 @@ def even_heirs(successions: Collection[CandidateQueue], own_services: Mapping[st
 
 
 class StandbyBalancer:
-    """Tells a standby of `role` whether to step back. It counts only while it is the first standby."""
+    """Decides whether the first standby of `role` should move to the end of the queue."""
 
     def __init__(self, role: str) -> None:
         self.wake_at_s = inf
-        """When to call again. Rare counts wait until the run wakes for another reason."""
+        """When to call again. Infrequent checks wait until the run wakes up for another reason."""
         self._role = role
         self._seen: object = None
         self._counts = 0
-        """Since the role or its queue has last changed."""
+        """The number of load computations since the role or its queue last changed."""
         self._count_at_s = inf
         self._stepped_s = -inf
         self._holders: dict[str, str | None] = {}
@@ -143,7 +144,7 @@ class StandbyBalancer:
         self.wake_at_s = self._count_at_s if pause_s < LONGEST_SLEEP_S else inf
         if tenures is not None:
             return self._best_heir(session, tenures, deadline)
-        if session.has_agent:  # hooks could not bear the queries
+        if session.has_agent:  # this many queries would overload hooks
             with suppress(NoQuorum):
                 return self._best_heir_by_quorum(session, deadline)
         return session.node
@@ -173,7 +174,7 @@ class StandbyBalancer:
 
 
 def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
-    """Return whether a run on another node has the role, and no take-over is due."""
+    """Return whether a run on another node holds the role, and no failover is due."""
     return queue.tenure.is_leased and queue.tenure.holder != node and not seats.all[0].is_open
 
 

@@ -1,4 +1,4 @@
-"""The former name of `polity_cli.library.standby`."""
+"""Keeps the old import path of `polity_cli.library.standby` working."""
 
 from polity_cli.library.standby import Held as Held
 from polity_cli.library.standby import Standby as Standby

@@ -1,25 +1,26 @@
-"""Decides when a run takes its role from another run whose lease is over.
+"""Decides when to fail over from a holder whose lease has expired.
 
-Commands stay apart whatever this module concludes: a take-over is a transfer, after which the new holder
-waits like any other (`handover.py`). These rules only keep a run from disturbing a role that is in use.
+Mutual exclusion does not depend on this module. A failover is a transfer, after which the new holder waits
+like any other (`handover.py`). These rules only avoid disturbing a healthy holder.
 
-By the leases that a quorum knows, the first line that fits applies:
+Given the leases that a quorum reports, the first matching rule applies:
 
-    the holder's lease was renewed since this run began to watch it                      STAYS
-    the latest lease still runs, or belongs to a later term                              UNKNOWN
-    the holder's lease is over                                                           LAPSED for a run
-    the holder has no lease yet                     UNKNOWN for `first_lease_s`, then LAPSED for a run
+1. The holder has renewed its lease since this run started watching: STAYS.
+2. The latest lease is still active, or belongs to a later term: UNKNOWN.
+3. The holder's lease has expired: LAPSED, if the holder is a run.
+4. The holder has no lease yet: UNKNOWN for `first_lease_s`, and then LAPSED, if the holder is a run.
 
-A single answer never shows that a holder lives, because a voter resumes its leases after a reboot. A reboot
-between two answers even looks like a renewal. So a holder that Serf does not show alive must renew twice.
-A change of the electorate restarts the lease with each copy of its `RenewMany`, which voters accept only in
-the joint epoch. So only two answers of the same stable epoch can show a renewal.
+A single reply never proves that the holder is alive, because a voter resumes its leases after a reboot. A
+reboot between two replies even looks like a renewal. A holder that Serf does not show as alive must therefore
+renew twice. A voter change also restarts the lease with each copy of its `RenewMany` message, which voters
+accept only in the joint epoch. So only two replies from the same stable epoch can prove a renewal.
 
-A run without `--keep` starts its claim with four fixed bytes. This *mark* says that the tenure is of no use
-without its lease.
+A run without `--keep` starts its claim with four fixed bytes. This *mark* means that the tenure depends on
+its lease.
 
-A living holder can still be deposed: answers that lie further apart than the lease's slack (13 s by default,
-0.24 of `--lease`) can come from voters that each missed other renewals. That costs a restart of the command.
+A live holder can still be replaced by mistake. Replies that are further apart than the lease's slack (13 s by
+default, or 24% of `--lease`) can come from voters that each missed different renewals. The only consequence
+is a restart of the command.
 """
 
 from collections import Counter
@@ -37,7 +38,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 FIRST_LEASE_S = 15.0
 """The longest `first_lease_s`: enough for a winner to wait at the gate twice, and then for busy hooks."""
 _UNMARKED_FIRST_LEASE_S = 5.0
-"""For a holder without the mark. It is never deposed, but may be a run of an earlier version."""
+"""The same wait for a holder without the mark. It is never replaced, but may be an older version's run."""
 
 
 class LeaseVerdict(Enum):
@@ -47,11 +48,11 @@ class LeaseVerdict(Enum):
 
 
 def first_lease_s(bounds: Bounds) -> float:
-    """Return how long a winner may take for its first lease, after all earlier leases are over.
+    """Return how long a winner may take to record its first lease after all earlier leases have expired.
 
-    No voter knows the winner's bounds yet, so a waiter goes by its own: the runs of a role usually have the
-    same. A winner that cannot reach a quorum within its grace could not keep a command running either. A
-    winner with longer bounds or a slow `only_if` may be deposed too early. That costs time, but no safety.
+    The voters do not know the winner's bounds yet, so the waiter uses its own, which are usually the same. A
+    winner that cannot reach a quorum within its grace period could not keep a command running anyway. A
+    winner with longer bounds or a slow `only_if` may be replaced too early, which causes a delay but is safe.
     """
     return min(bounds.grace_s, FIRST_LEASE_S)
 
@@ -74,23 +75,23 @@ def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
 
 
 class _LeaseReading(NamedTuple):
-    """The seconds that a voter has first shown of a renewal, and when that answer arrived."""
+    """The remaining lease time that a voter first reported after a renewal, and when that reply arrived."""
 
     left_s: int
     at_s: float
 
 
 class HolderWatch:
-    """What a run has seen of the leases in one tenure of its role. `bounds` are the run's own."""
+    """Observes the holder's lease during one tenure. `bounds` are those of the observing run."""
 
     def __init__(self, term: int, bounds: Bounds) -> None:
         self.term = term
         self.has_seen_lease = False
         self._first_lease_s = first_lease_s(bounds)
         self._readings: dict[tuple[bytes, int], _LeaseReading] = {}
-        """Of the latest renewal, by voter and epoch."""
+        """The reading of the latest renewal, keyed by voter and epoch."""
         self._renewals: Counter[bytes] = Counter()
-        """By voter."""
+        """The number of renewals seen at each voter."""
         self._idle_since_s: float | None = None
 
     def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
@@ -146,7 +147,7 @@ def seems_alive(session: Session, node: str | None) -> bool:
 
 
 class DeadRunDetector:
-    """Tells a drain or a pause which runs are dead, also those that died before their first lease."""
+    """Detects dead runs for a drain or a pause, including those that died before their first lease."""
 
     def __init__(self) -> None:
         self._watches: dict[tuple[str, int], HolderWatch] = {}

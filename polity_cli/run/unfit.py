@@ -1,4 +1,4 @@
-"""What a waiting run does while it is unfit or drained: it tells the voters why, and passes its role on."""
+"""Handles a standby that is ineligible or drained: reports why, and releases roles transferred to it."""
 
 from contextlib import suppress
 from math import inf
@@ -25,11 +25,17 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
 _RENEW_S = PLACE_S / 2
-"""About as rarely as a fit waiter renews its place, however often the output of `only_if` changes."""
+"""The renewal interval of the note.
+
+It is close to that of a queue entry, however often the output of `only_if` changes.
+"""
 
 
 class UnfitStandby:
-    """The state of one run. Only a service leaves a note, because `polity status` shows no other standbys."""
+    """Manages the `unfit` note of one run.
+
+    Only services have one, because `polity status` does not list other standbys.
+    """
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
@@ -45,7 +51,7 @@ class UnfitStandby:
         return self._note is not None
 
     def on_unfit(self, session: Session, job: Job, why: str) -> None:
-        """Pass on what was transferred to this node, and renew the note, as far as that is due.
+        """Release any seats that were transferred to this node, and renew the note if it is due.
 
         Call this after each failure of `only_if`, and with DRAINED. Raises SerfError, LedgerError.
         """
@@ -62,7 +68,7 @@ class UnfitStandby:
                 self._renew_at_s = monotonic() + _RENEW_S
 
     def withdraw(self, session: Session) -> None:
-        """Take the note back, because the run is fit, or ends. If the voters do not hear that, it lapses."""
+        """Remove the note when the run becomes eligible or exits. If that fails, the note expires."""
         note = self._note
         self._note = None
         self._make_due()
@@ -95,7 +101,7 @@ class UnfitStandby:
         return self._note
 
     def _pass_on_seats(self, session: Session, job: Job, why: str) -> None:
-        """Give back each seat that was transferred to this node, and would have no work here."""
+        """Release each seat that was transferred to this node but cannot be used here."""
         deadline = Deadline(QUERY_TIMEOUT_S)
         seats = seat_names(session, job.role, job.seats, deadline) if job.seats > 1 else [job.role]
         for seat in seats:
@@ -104,7 +110,7 @@ class UnfitStandby:
                 self._pass_on(session, seat, tenure, why)
 
     def _pass_on(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
-        """Give a seat back without a release, so that the next holder still waits for earlier commands."""
+        """Vacate a seat without marking it as released, so the next holder still waits for old leases."""
         if disk_pins.is_request(tenure):
             disk_pins.withdraw(session, seat, tenure, Deadline(QUERY_TIMEOUT_S))
             return

@@ -1,4 +1,4 @@
-"""Records what a run's role is for, so that `polity status` knows which work should be going on."""
+"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
 
 from math import inf
 
@@ -36,7 +36,7 @@ def is_service(job: Job) -> bool:
 
 
 def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:
-    """Record a job or a service whose role a node holds without a run, because no run may ever win it."""
+    """Record a job or service whose role is held permanently, since no run may ever win and record it."""
     if job.seats != 1 or job.keep:
         return False
     if tenure.is_vacant or tenure.is_of_a_run:

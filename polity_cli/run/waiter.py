@@ -1,8 +1,8 @@
-"""When a run stands for its role, and for which seat: one loop for all runs.
+"""Implements the wait loop, which decides when a run requests its role, and which seat.
 
-`Run.acquire` repeats two steps: `choose_seat` looks at the seats (`seats.py`), and `sleep` waits for a reason
-to look again. A run that waits has a place in the role's queue, and stands when a seat is open and it is
-next. A run that does not wait has no place, and gives up when all seats have refused it.
+`Run.acquire` alternates between `choose_seat`, which examines the seats (`seats.py`), and `sleep`, which
+waits for a reason to check again. A waiting run joins the role's queue, and requests a seat when one is open
+and the run is next. A non-waiting run does not join the queue, and gives up once all seats have been refused.
 """
 
 import random
@@ -54,19 +54,29 @@ from polity_cli.system.log import logger
 _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum unless it sees renewals, in case its voter has missed a change."""
 _RARELY_S = 55.0
-"""How often a waiter renews its place, and asks a quorum at least: a ledger rewrites what is a minute old."""
+"""The longest interval between a waiter's renewals and quorum queries.
+
+It is below a minute, because a ledger rewrites entries that are a minute old.
+"""
 _RARELY_JITTER_S = 20.0
 """Half of this at most is taken off, so that the waiters of a role do not renew together."""
 _FIRST_RETRY_S = 0.05
-"""Other voters end a lease a moment later than this node's, and an ended run soon releases its lock."""
+"""The first retry delay.
+
+It is short because a lease expires on the other voters just after it does locally, and an exiting run
+releases its lock quickly.
+"""
 _LAST_TRY_S = 3.0
-"""Enough for an operation by hooks, which a run may still finish when its wait is over."""
+"""The minimum time for a final operation after the wait has timed out. It is enough even with hooks."""
 _LONGEST_PAUSE_S = 60.0
-"""Between two attempts without a quorum. Unanswered questions pile up at hooks."""
+"""The maximum delay between attempts without a quorum. It is long because queries pile up at hooks."""
 _AGENTS_PAUSE_S = 15.0
 """The same on a node with an agent, where no questions pile up."""
 _NODES_PER_PAUSE = 10
-"""A run that knows no queue may have a rival on each node. Its longest pause grows with so many nodes."""
+"""If the queue is unknown, every node may have a competing run.
+
+The maximum delay is then multiplied by the number of nodes divided by this.
+"""
 _REFUSALS = LostElection | Busy
 """A seat is taken."""
 _SILENCES = NoQuorum | OutcomeUnknown
@@ -90,7 +100,7 @@ class Waiter:
         """The seat of the attempt that is under way, or 0."""
         self._place: OwnPlace | None = None
         self._heir: StandbyBalancer | None = None
-        """Only for a service with one seat, while it has a place. All other runs keep their order."""
+        """Set only while a single-seat service is queued. Other runs are never reordered."""
         self._follower: Follower | None = None
         self._slot_lock: SlotLock | None = None
         self._why: PolityError | None = None
@@ -98,19 +108,19 @@ class Waiter:
         self._asked_s = -inf
         """When a quorum last said who holds the seats."""
         self._fit_s = -inf
-        """When the node was last found fit."""
+        """When the node last passed its eligibility check."""
         self._pause_until_s = -inf
-        """Until then `sleep` ignores news."""
+        """`sleep` ignores notifications until this time."""
         self._poll_at_s = -inf
-        """Until then `sleep` waits for news."""
+        """`sleep` waits for notifications until this time."""
         self._failed_s = -inf
-        """While backing off: when no quorum has answered."""
+        """During a back-off: the time of the last failure to reach a quorum."""
         self._failures = 0
         """How often in a row no quorum has answered."""
         self._reachable: tuple[frozenset[str], bool] | None = None
         """While backing off: the voters that Serf shows alive, and whether this node has an agent."""
         self._recorded_term = 0
-        """The latest term in which this run was locked out, and has made sure of its role's record."""
+        """The latest term for which `record_if_locked_out` has succeeded."""
         self._last_topic: object = None
         self._notes: set[str] = set()
 
@@ -145,9 +155,9 @@ class Waiter:
         return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
-        """Wait until the other commands of this node let this run ask, or the job may wait no longer."""
+        """Queue at the local gate (`client/gate.py`) until admitted, or until the wait times out."""
         if session.has_agent and self._job.wait:
-            caller = Caller.HURRIED  # a take-over must not wait
+            caller = Caller.HURRIED  # a failover must not wait
         return admitted(
             session,
             caller,
@@ -160,7 +170,7 @@ class Waiter:
         )
 
     def choose_seat(self, session: Session, job: Job, priority: int, check_fit: Callable[[], None]) -> int:
-        """Return the number of the seat to stand for now, or 0 if the run should `sleep`.
+        """Return the number of the seat to request now, or 0 if the run should `sleep`.
 
         `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
         has waited as long as it may.
@@ -186,7 +196,7 @@ class Waiter:
     def after_failure(
         self, why: PolityError, tenure: Tenure | None = None, *, has_role: bool = False
     ) -> None:
-        """Report the error of an attempt, in which a quorum may have named a `tenure`; plan the next one."""
+        """Report a failed attempt, and schedule the next. `tenure` is the holder's tenure, if known."""
         self._why = why
         is_intermediate = isinstance(why, HolderInDoubt) or self.may_try_next_seat(why)
         if self._job.wait or not is_intermediate:
@@ -219,7 +229,7 @@ class Waiter:
         seats = self._seats
         self._stop_following()
         if not self._job.wait:
-            self._seats = seats  # refused seats stay so, if the run loses its seat before the start
+            self._seats = seats  # remember the refused seats, in case the run loses its seat before it starts
 
     def give_up(self) -> None:
         """Give up this run's place at the end of the run, so that the next waiter loses no time."""
@@ -242,7 +252,7 @@ class Waiter:
     # After a failed attempt
 
     def _plan_pause(self, why: PolityError, *, has_role: bool) -> None:
-        """Have `sleep` pause, because no news will say when another attempt is worthwhile."""
+        """Schedule a timed retry, because no notification will arrive for this kind of error."""
         pause_s = self._job.bounds.check_s
         if isinstance(why, NotFit):
             pause_s = max(pause_s, DOUBT_S)
@@ -253,7 +263,7 @@ class Waiter:
             self._pause_until_s = min(self._pause_until_s, self._limit_s)
 
     def _note_silence(self, seats: Seats) -> None:
-        """Begin to back off, or go on with that (`_backs_off`)."""
+        """Start or continue the back-off (see `_backs_off`)."""
         self._failures += 1
         self._failed_s = monotonic()
         self._reachable = None
@@ -262,7 +272,10 @@ class Waiter:
             seats.is_outdated = True
 
     def _note_refusal(self, seats: Seats, why: PolityError, tenure: Tenure | None) -> None:
-        """Close the seat of the attempt: for a while if the run waits, or if the holder is in doubt."""
+        """Mark the attempted seat as unavailable.
+
+        This is temporary if the run waits, or if the holder may be dead.
+        """
         now_s = monotonic()
         seat = seats.all[self._seat - 1]
         self._failures = 0
@@ -281,7 +294,7 @@ class Waiter:
     def _pause_after_refusal_s(self, seats: Seats, open_s: float) -> float:
         """Return how long to leave a seat alone that has seemed open for `open_s`."""
         usual_s = max(self._job.bounds.check_s, DOUBT_S)
-        if seats.queue is None and self._job.seats == 1:  # no hint will say when to stand
+        if seats.queue is None and self._job.seats == 1:  # there are no hints to time the retry
             return self._jitter * usual_s * seats.slowness
         # The pause doubles while the seat seems open.
         longest_s = min(usual_s, _ASK_QUORUM_S) * seats.slowness
@@ -345,7 +358,7 @@ class Waiter:
         while terms := follower.wait(wake_s - monotonic(), is_urgent=is_urgent):
             seats.is_served = follower.is_served
             if seats.hear(terms):
-                # News from a hook reach all waiters of a node, and too many would ask the voters.
+                # With a hook, every local waiter sees the change, and too many would query the voters.
                 is_first_here = self._place is not None and not seats.position.here
                 if seats.queue is not None and (seats.is_served or is_first_here):
                     seats.is_outdated = True
@@ -384,16 +397,16 @@ class Waiter:
     # Looking at the seats
 
     def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
-        """Do what is due, until a seat is due or nothing is. Returns that seat's number, or 0."""
+        """Perform any due queue maintenance. Return the number of the seat to request now, or 0."""
         is_first_poll = self._why is None
         while not self._frontend.stop.is_set():
             if not self._update(session, seats, is_first_poll=is_first_poll):
-                return 1  # the election founds the polity, or reports what is missing
+                return 1  # the election bootstraps the cluster, or reports what is missing
             due_s, seat = seats.next_opening(session, self._asked_s)
             now_s = monotonic()
             is_due = now_s >= due_s
 
-            # A run that has just arrived, and finds a seat open, saves the messages for a place.
+            # A new run that finds an open seat skips the queue, which saves messages.
             skips_queue = is_first_poll and is_due and not priority
             if self._job.wait and self._place is None and not skips_queue:
                 self._join_queue(session, seats, priority)
@@ -495,7 +508,8 @@ class Waiter:
             "%s: joining the queue with priority %d; lower numbers come first", self._job.role, priority
         )
         self._renew(session, self._place, seats)
-        if self._heir is not None and seats.position.ahead:  # the heir may give way to it
+        # The first standby may want to move behind this one.
+        if self._heir is not None and seats.position.ahead:
             self._place.wake_others(session)
         seats.is_outdated = seats.queue is not None
         if priority:  # nodes with a better priority may be starting at this moment too
@@ -503,7 +517,7 @@ class Waiter:
                 seat.not_before_s = min(monotonic() + seats.election_s, self._limit_s)
 
     def _gives_way(self, session: Session, seats: Seats) -> bool:
-        """Go to the end of the queue if that spreads the holder's services (`spread.py`), and say so."""
+        """Move to the end of the queue if that balances the load (`spread.py`). Return whether it did."""
         if self._heir is None or self._place is None or seats.queue is None:
             return False
         if not self._heir.should_step_back(session, seats):
@@ -582,7 +596,7 @@ class Waiter:
         return lost_to(session, self._job, outcome)
 
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
-        """Ask about several seats, and say once what their user should know. Returns None if one is free."""
+        """Query several seats, and show any warnings once. Returns None if a seat is free."""
         job = self._job
         seating = seats_to_stand_for(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
         for state, seat in zip(seats.all, seating.seats, strict=True):
@@ -608,12 +622,12 @@ class Waiter:
             raise self._why
 
     def _report(self, why: PolityError) -> None:
-        """Say why this run stands by, unless it has just said so."""
+        """Report why this run is waiting, unless that repeats the previous message."""
         topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
         self.report_once(f"standing by for {self._job.role}: {why}", topic=topic, hint=self._hint_for(why))
 
     def _hint_for(self, why: PolityError) -> str:
-        """Return a hint if the wait needs a person, which makes its message a warning."""
+        """Return a hint if an operator has to act. A hint turns the message into a warning."""
         if isinstance(why, LostElection) and why.is_gone:
             return why.hint
         if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):

@@ -1,4 +1,4 @@
-"""The work that a run does under its role, and how that work has ended."""
+"""Defines the interface for the work that a run performs, and the result of that work."""
 
 from typing import NamedTuple
 
@@ -32,7 +32,7 @@ class Ended(NamedTuple):
     unhealthy: str = ""
     timed_out_s: float = 0.0
     is_endless: bool = False
-    """A block that is a service never finishes: its program only stops it."""
+    """True for a Python block that is a service, which can be stopped but never counts as finished."""
     stop_cause: str = ""
     """A reason that says more than `stopped_by`."""
     has_cut_children: bool = False
@@ -40,14 +40,15 @@ class Ended(NamedTuple):
 
     @property
     def reason(self) -> str:
-        """The reason with which the role is given back."""
+        """The reason to record when the role is released."""
         if self.unstarted:
             return reasons.NOT_STARTED
         if self.unhealthy:
             return reasons.unhealthy(self.unhealthy)
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
-        if self.stopped_by and (self.code or not self.lost):  # after a loss, 0 proves no success
+        # After the role is lost, exit status 0 does not prove success.
+        if self.stopped_by and (self.code or not self.lost):
             return self.stop_cause or reasons.stopped(self.stopped_by, self.code)
         if self.lost:
             return self.lost
@@ -90,7 +91,10 @@ class Ended(NamedTuple):
 
 
 class RunWork:
-    """What a run does while it holds the role. A block of Python needs nothing: its program runs it."""
+    """The work that a run performs while it holds the role.
+
+    A Python block uses this base class unchanged, because the application runs the code itself.
+    """
 
     def check_fit(self, session: Session, job: Job) -> None:
         """Raise NotFit if the work cannot be done on this node now. Raises PolityError."""
@@ -109,4 +113,4 @@ class RunWork:
         raise NotImplementedError
 
     def close(self) -> None:
-        """Clean up after `run`, once the role has been given back or is to be kept."""
+        """Clean up after `run`, once the role has been released or is to be kept."""

@@ -1,7 +1,7 @@
-"""Takes, reads and frees work locks (`consensus/work_locks.py`), for the supervisors of ties.
+"""Acquires, reads and releases work locks (`consensus/work_locks.py`) for service supervisors.
 
-A work lock has no run file and no queue. So no agent gives it back for a killed process, and no drain moves
-it.
+A work lock is a second role that records on which node a managed service may still be running. It has no run
+file and no queue, so the agent never releases it for a killed process, and a drain never moves it.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -29,13 +29,16 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
 _AGENTS_POLL_S = 0.05
-"""Between two attempts to take the lock, during the first lease. The service is down meanwhile."""
+"""The retry interval during the first lease period. It is short because the service is down meanwhile."""
 _SLOW_POLL_S = 1.0
-"""Hooks bear one query a second, and a blocked role may wait for hours."""
+"""The retry interval otherwise.
+
+Hooks handle about one query per second, and a role may be blocked for hours.
+"""
 
 
 class _LockAttempt(NamedTuple):
-    """How far a node has come with a lock."""
+    """This node's progress in acquiring a lock."""
 
     own: Tenure | None = None
     """The tenure that it has won."""
@@ -44,7 +47,7 @@ class _LockAttempt(NamedTuple):
 
 
 class WorkLock:
-    """This node's use of the locks of a job's seats. Unless it `lapses`, no other node takes a lock over."""
+    """Manages the work locks of a job's seats. Other nodes can take one over only if `lapses` is True."""
 
     def __init__(self, job: Job, client: Client, bounds: Bounds, *, lapses: bool) -> None:
         self._job = job._replace(bounds=bounds, health=None)
@@ -54,9 +57,9 @@ class WorkLock:
         self._watch = HolderWatch(0, bounds)
 
     def take(self, seat: str, stop: Stop, on_wait: Callable[[str], None]) -> HeldRole | None:
-        """Wait for the lock, and have a quorum confirm it. Returns None at `stop`.
+        """Wait for the lock, and have a quorum confirm it. Returns None if `stop` is set.
 
-        No work may be on this node. `on_wait` gets the reason of each wait.
+        The service must not be running on this node. `on_wait` receives the reason for each wait.
         """
         name = lock_of(seat)
         first_lease = Deadline(self._job.bounds.lease_s)
@@ -87,7 +90,8 @@ class WorkLock:
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> bool:
         """Win the lock for a disk pin, and return whether it is pinned here. Raises PolityError.
 
-        No work may be on this node. Nothing is released, so `take` still waits for all earlier work.
+        The service must not be running on this node. Nothing is marked as released, so `take` still waits for
+        all previous holders.
         """
         name = lock_of(seat)
         log = session.tenures(seat, current=request, limit=1, deadline=_soon())
@@ -105,9 +109,10 @@ class WorkLock:
         return outcome.verdict is Verdict.WON
 
     def resume(self, stop: Stop) -> HeldRole | None:
-        """Renew the lock under which this node has worked, if it still has that lock. Raises PolityError.
+        """Renew the lock that this node was using, if it still holds it. Raises PolityError.
 
-        A first lease would say that all earlier work is gone, so this node must have had the latest lease.
+        The latest lease must be this node's, because recording a first lease asserts that all previous
+        holders have stopped.
         """
         with self._session(stop) as session:
             for name in self._names:
@@ -117,7 +122,7 @@ class WorkLock:
         return None
 
     def was_unblocked(self, held: HeldRole, stop: Stop) -> bool:
-        """Return whether a person has freed this lock. Raises PolityError."""
+        """Return whether an operator has released this lock. Raises PolityError."""
         with self._session(stop) as session:
             current = session.tenure_of(held.job.role, deadline=_soon())
         later_terms = current.term - held.tenure.term
@@ -125,11 +130,11 @@ class WorkLock:
             return False
         if not held.tenure.is_leased:  # no node can have taken it over
             return True
-        # A recall leaves a vacancy, which a node may have filled. A take-over is a transfer, and skips it.
+        # A recall leaves a vacancy, which a node may have filled. A failover is a transfer, which skips it.
         return later_terms <= 2 and not entry_of(current, 0, is_chosen=True).is_transfer
 
     def give_back(self, held: HeldRole, reason: str = WORK_GONE) -> None:
-        """Free a lock whose work was seen to be gone. Raises PolityError."""
+        """Release a lock after the service is confirmed to have stopped. Raises PolityError."""
         name = held.job.role
         term = held.tenure.term
         logger.debug("%s: releasing term %d: %s", name, term, reason)
@@ -142,9 +147,9 @@ class WorkLock:
                 free(session, name, reason)  # a pin has come too late
 
     def clear(self, reason: str = WORK_GONE) -> str | None:
-        """Free each lock that this node has, or may still win. No work may be here. Raises PolityError.
+        """Release each lock that this node holds or may still win. Raises PolityError.
 
-        A pinned lock stays, and its name is returned.
+        The service must not be running here. A pinned lock is kept, and its name is returned.
         """
         pinned = None
         with self._session(Stop()) as session:
@@ -168,7 +173,7 @@ class WorkLock:
             logger.debug("%s: keeping term %d, because it is pinned to this node", name, tenure.term)
             return _LockAttempt(tenure)
         if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
-            return _LockAttempt()  # the role is back in its pause, which this node has yet to hear
+            return _LockAttempt()  # the role is paused again, but this node has not been notified yet
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lapses, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
@@ -215,7 +220,7 @@ class WorkLock:
 
 
 def free(session: Session, name: str, reason: str) -> None:
-    """Recall a lock without a release: this node may have been waiting for the work of another node."""
+    """Recall a lock without marking it as released, since the service may still be on another node."""
     outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
     check_given_back(session, name, outcome)
     if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
@@ -226,9 +231,9 @@ def free(session: Session, name: str, reason: str) -> None:
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
-    """Return whether the holder of this tenure has outwaited the work of all other nodes. Raises NoQuorum.
+    """Return whether this tenure's holder has finished waiting for all previous holders. Raises NoQuorum.
 
-    A pin and its end begin new terms under the running work, so the lease may be of an earlier term.
+    Pinning and unpinning start new terms while the service runs, so the lease may be from an earlier term.
     """
     leases = session.leases(name, deadline=deadline)
     latest = max(leases, key=lambda lease: lease.term)
@@ -249,7 +254,7 @@ def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline
 
 
 def strays(session: Session, roles: Collection[str], deadline: Deadline) -> Iterator[tuple[str, str]]:
-    """Yield each role and node whose supervisor says that it cannot end the work, even without the lock."""
+    """Yield each role and node where the supervisor cannot stop a resource, with or without the lock."""
     if not roles:
         return
     for role, notes in unfit_by_role(session, roles, deadline).items():
@@ -259,7 +264,7 @@ def strays(session: Session, roles: Collection[str], deadline: Deadline) -> Iter
 
 
 def blocking(session: Session, seat: str, deadline: Deadline) -> Tenure | None:
-    """Return the tenure of the seat's lock, unless that is free or its holder works. Raises PolityError."""
+    """Return the tenure of the work lock if it is blocking the seat, or None. Raises PolityError."""
     name = lock_of(seat)
     lock = session.tenure_of(name, deadline=deadline)
     if lock.is_vacant or not node_with_work(session, name, lock, deadline):
@@ -273,9 +278,10 @@ def blocking(session: Session, seat: str, deadline: Deadline) -> Tenure | None:
 
 
 def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
-    """Free a lock on a person's word. Returns False if that tenure was over already. Raises PolityError.
+    """Free a lock at an operator's request. Returns False if that tenure had ended. Raises PolityError.
 
-    The lock is not released. So if the person errs, a watchdog still resets the node before another starts.
+    The lock is not marked as released. If the operator is wrong, a watchdog therefore still resets the old
+    node before another one starts the service.
     """
     with session.changing_work_locks():
         outcome = session.recall(name, term=lock.term, reason=UNBLOCKED + session.node, deadline=deadline)

@@ -1,1 +1,1 @@
-"""A client for Serf's RPC, usable by itself."""
+"""Provides a client for Serf's RPC protocol, which can be used without the rest of polity."""

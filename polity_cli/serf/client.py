@@ -1,4 +1,4 @@
-"""A client for the RPC of a HashiCorp Serf agent, with a typed method for each of its 20 commands.
+"""Provides `SerfClient`, with a typed method for each of the 20 RPC commands of a HashiCorp Serf agent.
 
 Serf's docs/agent/rpc describes the commands. The methods check the types of their arguments, because Serf
 ignores a misspelt key and closes the connection after a value of the wrong type. The agent decides whether a
@@ -43,23 +43,42 @@ _MAX_DEFAULT_QUERY_S = 30.0
 
 
 class SerfClient:
-    """A connection to the Serf agent at `addr`, which `connect` or a `with` block opens. Thread-safe.
+    """A thread-safe RPC connection to a Serf agent.
 
-    The address is HOST:PORT, with IPv6 in brackets. With a `serf_user`, a name or an ID, a local program
-    gets `auth_key` only if it runs as that user, as root or as this user. `listener.py` has the default.
+    Open it with `connect` or a `with` block. The client does not reconnect by itself. It reads from the
+    socket only while a thread is waiting for a reply or a record, and that thread reads for all calls and
+    streams.
 
-    All methods raise these errors:
+    The errors below apply to every method that sends a request. The connection remains usable after an error,
+    except after `SerfUnreachable`, invalid framing, "Unsupported command", or a timeout in the middle of
+    sending.
 
-    - SerfUnreachable: the agent or the connection is gone. As SerfUntrusted: another user listens there.
-    - SerfTimeout: there was no answer within `timeout_s`. The agent may still carry out the request.
-    - SerfAuthError: the agent requires a token, or a different token.
-    - SerfRequestError: the agent refused the request. The message is the agent's own.
-    - SerfProtocolError: the answer was not Serf's RPC.
-    - BadInput: an argument has a wrong type. Nothing was sent.
+    Example:
+        ```python
+        with SerfClient("127.0.0.1:7373") as serf:
+            for member in serf.members():
+                print(member.name, member.status)
+        ```
 
-    The connection stays usable, except after SerfUnreachable, wrong framing, "Unsupported command", or a
-    time-out in the middle of sending. A client does not reconnect. It reads only while a thread waits for an
-    answer or a record; that thread reads for all calls and streams.
+    Args:
+        addr: The RPC address as `HOST:PORT`, with an IPv6 address in brackets.
+        auth_key: The agent's RPC token, if it requires one.
+        serf_user: The name or ID of the user that runs Serf. If set, the token is sent to a local process
+            only if it runs as that user, as root, or as the current user. By default, a process is rejected
+            only if the port is known to belong to another user.
+        connect_timeout_s: The timeout for connecting, the handshake and authentication. Name resolution may
+            take longer, and each reply is allowed at least half of this time.
+        timeout_s: The default timeout for each later call.
+        buffer_records: The maximum number of unread records in each stream.
+
+    Raises:
+        SerfUnreachable: The agent is not running, or the connection was lost. The subclass `SerfUntrusted`
+            means that an untrusted user is listening at the address.
+        SerfTimeout: No reply arrived in time. The agent may still carry out the request.
+        SerfAuthError: The token is missing or wrong.
+        SerfRequestError: The agent rejected the request. The message comes from the agent.
+        SerfProtocolError: The reply was not valid Serf RPC.
+        BadInput: An argument has the wrong type. Nothing was sent.
     """
 
     def __init__(
@@ -92,10 +111,12 @@ class SerfClient:
         timeout_s: float = 10.0,
         buffer_records: int = DEFAULT_BUFFER_RECORDS,
     ) -> Self:
-        """Connect, handshake and authenticate within `connect_timeout_s`, and return the client.
+        """Create a client, connect to the agent, and authenticate.
 
-        Resolving a host name may take longer, and each answer gets half of that time at least. `timeout_s`
-        limits each later call, and `buffer_records` limits the unread records of each stream.
+        The arguments and errors are the same as for `SerfClient`.
+
+        Returns:
+            The connected client. Call `close` when you have finished with it.
         """
         client = cls(
             addr,
@@ -145,7 +166,7 @@ class SerfClient:
 
     @property
     def auth_key(self) -> str | None:
-        """The key that this client was made with, for further connections to the same agent."""
+        """The RPC token that this client was created with, for opening more connections to the agent."""
         return self._auth_key
 
     @property
@@ -154,20 +175,34 @@ class SerfClient:
         return self._conn is None or self._conn.closed
 
     def handshake(self, version: int = 1) -> None:
-        """Set the protocol version. `connect` does this, and Serf refuses a second handshake."""
+        """Negotiate the protocol version. `connect` already does this, and Serf rejects a second handshake.
+
+        Args:
+            version: The RPC protocol version.
+        """
         self._execute("handshake", {"Version": check_int("version", version, -(2**31), 2**31 - 1)})
 
     def auth(self, auth_key: str) -> None:
-        """Authenticate with the agent's token, as `connect` does with an `auth_key`.
+        """Authenticate with the agent. `connect` already does this if it is given an `auth_key`.
 
-        An agent that has no token refuses every token.
+        Args:
+            auth_key: The agent's RPC token.
+
+        Raises:
+            SerfAuthError: The token is wrong. An agent without a token rejects every token.
         """
         request = {"AuthKey": check_text("auth_key", auth_key)}
         self._connection("auth").check_peer(self.serf_user)
         self._execute("auth", request)
 
     def event(self, name: str, payload: bytes = b"", coalesce: bool = False) -> None:
-        """Send a user event to the whole cluster. Serf's limit is 512 bytes after encoding."""
+        """Send a user event to the whole cluster.
+
+        Args:
+            name: The name of the event.
+            payload: The event's data. Serf limits the encoded event to 512 bytes.
+            coalesce: Whether Serf may deliver only the latest of several events with this name.
+        """
         request = {
             "Name": check_text("name", name),
             "Payload": check_bytes("payload", payload),
@@ -176,24 +211,38 @@ class SerfClient:
         self._execute("event", request)
 
     def force_leave(self, node: str, prune: bool = False) -> None:
-        """Mark a failed node as left, or with `prune` remove it from the list of members.
+        """Mark a failed node as having left the cluster.
 
-        An unknown name is no error.
+        Args:
+            node: The name of the node. An unknown name is not an error.
+            prune: Whether to remove the node from the member list entirely.
         """
         self._execute("force-leave", {"Node": check_text("node", node), "Prune": check_bool("prune", prune)})
 
     def set_timeout(self, timeout_s: float) -> None:
-        """Change the time limit of later calls."""
+        """Change the default timeout for later calls.
+
+        Args:
+            timeout_s: The new timeout in seconds.
+        """
         self._timeout_s = timeout_s
         if self._conn is not None:
             self._conn.timeout_s = timeout_s
 
     def join(self, addresses: Iterable[str], replay: bool = False, *, timeout_s: float | None = None) -> int:
-        """Join the cluster by these gossip addresses, and return how many nodes were reached.
+        """Join a cluster through one or more of its nodes.
 
-        Raises SerfRequestError if no address can be reached; an empty list is no error. With `replay`, the
-        agent also delivers earlier user events. Serf may wait 10 s for each node that does not answer, so set
-        `timeout_s` for several addresses.
+        Args:
+            addresses: The gossip addresses of existing nodes. An empty list is not an error.
+            replay: Whether the agent also delivers past user events.
+            timeout_s: The timeout for this call. Serf may wait 10 s for each unreachable node, so increase it
+                if you pass several addresses.
+
+        Returns:
+            The number of nodes that were reached.
+
+        Raises:
+            SerfRequestError: None of the addresses could be reached.
         """
         request = {"Existing": check_texts("addresses", addresses), "Replay": check_bool("replay", replay)}
         return self._connection("join").call("join", request, types.parse_joined, timeout_s=timeout_s)
@@ -205,10 +254,20 @@ class SerfClient:
     def members_filtered(
         self, *, name: str | None = None, status: str | None = None, tags: dict[str, str] | None = None
     ) -> tuple[Member, ...]:
-        """Return the members that match all of these Go regular expressions.
+        """List the members that match all of the given Go regular expressions.
 
-        Serf adds `^` and `$` without a group, so write `(a|b)` for alternatives. After an expression that it
-        cannot compile, Serf closes the connection, which raises SerfUnreachable.
+        Serf adds `^` and `$` without a group, so write alternatives as `(a|b)`.
+
+        Args:
+            name: A pattern for the node name.
+            status: A pattern for the status, such as `alive`.
+            tags: A pattern for the value of each of these tags.
+
+        Returns:
+            The matching members.
+
+        Raises:
+            SerfUnreachable: Serf closed the connection, as it does if a pattern is invalid.
         """
         request: dict[str, object] = {"Tags": check_text_map("tags", tags)}
         if name is not None:
@@ -218,31 +277,58 @@ class SerfClient:
         return self._connection("members-filtered").call("members-filtered", request, types.parse_members)
 
     def tags(self, set_: dict[str, str] | None = None, delete: Iterable[str] = ()) -> None:
-        """Change the agent's own tags, which fit in 512 bytes. A tag that is both set and deleted is set."""
+        """Change the tags of the agent's node. All tags together must fit in 512 bytes.
+
+        Args:
+            set_: The tags to add or update.
+            delete: The names of the tags to remove. A tag that is also in `set_` is kept.
+        """
         self._execute(
             "tags", {"Tags": check_text_map("set_", set_), "DeleteTags": check_texts("delete", delete)}
         )
 
     def stream(self, events: str | Iterable[str] = "*") -> Stream[Event]:
-        """Stream new events: all, or only some, such as `member-join`, `user:NAME` and `query:NAME`.
+        """Subscribe to new events.
 
-        Stopping this stream while the agent delivers an event can crash the agent, which then writes to a
-        closed channel. Slow event handlers make that likely. Queries and monitors are safe to stop.
+        Stopping this stream while the agent is delivering an event can crash the agent, which then writes to
+        a closed channel. Slow event handlers make this likely. Query and log streams are safe to stop.
+
+        Args:
+            events: One or more filters, such as `member-join`, `user:NAME` or `query:NAME`. The default
+                matches all events.
+
+        Returns:
+            A stream of `MemberEvent`, `UserEvent` and `QueryEvent` records.
         """
         filters = events if isinstance(events, str) else ",".join(check_texts("events", events))
         return self._open("stream", {"Type": filters}, types.parse_event)
 
     def monitor(self, log_level: str = "INFO") -> Stream[str]:
-        """Stream the agent's log, with recent lines first. A connection can have only one log stream."""
+        """Follow the agent's log. A connection can have only one log stream.
+
+        Args:
+            log_level: The lowest level to include, such as `DEBUG`, `INFO` or `ERR`.
+
+        Returns:
+            A stream of log lines, starting with the recent ones that the agent has buffered.
+        """
         request = {"LogLevel": check_text("log_level", log_level)}
         return self._open("monitor", request, types.parse_log)
 
     def stop(self, stream: Stream[Any]) -> None:
-        """Stop the stream, like `stream.stop()`."""
+        """Stop a stream. This is the same as calling `stream.stop()`.
+
+        Args:
+            stream: A result of `stream`, `monitor` or `query`.
+        """
         stream.stop()
 
     def leave(self, *, timeout_s: float | None = None) -> None:
-        """Make the agent leave its cluster and exit, which closes the connection."""
+        """Make the agent leave its cluster and exit, which closes the connection.
+
+        Args:
+            timeout_s: The timeout for this call, instead of the client's default.
+        """
         self._execute("leave", None, timeout_s)
 
     def query(
@@ -256,11 +342,20 @@ class SerfClient:
         relay_factor: int = 0,
         timeout_s: float | None = None,
     ) -> Stream[QueryRecord]:
-        """Send a query to the cluster, and stream its Ack and Response records, then Done at its deadline.
+        """Send a query to the cluster.
 
-        `timeout_s` is the deadline for answers (None: 3.2 s for each digit of the number of nodes).
-        `filter_tags` are Go regular expressions that may match any part of a tag. With `relay_factor` (0 to
-        255), each answer also travels through that many other nodes.
+        Args:
+            name: The name of the query.
+            payload: The query's data.
+            filter_nodes: The names of the nodes that should respond. The default is all nodes.
+            filter_tags: Go regular expressions that a node's tags must match. They are not anchored.
+            request_ack: Whether each node acknowledges that it has received the query.
+            relay_factor: The number of other nodes (0 to 255) that also relay each response.
+            timeout_s: How long to accept responses. Serf's default is 3.2 s for each decimal digit in the
+                number of nodes.
+
+        Returns:
+            A stream of `Ack` and `Response` records, followed by `Done` when the query times out.
         """
         request = {
             "FilterNodes": check_texts("filter_nodes", filter_nodes),
@@ -276,7 +371,12 @@ class SerfClient:
         return self._open("query", request, types.parse_query_record, silence_s)
 
     def respond(self, query_id: int, payload: bytes) -> None:
-        """Answer the QueryEvent with this `id`: once, before its deadline, on the same connection."""
+        """Respond to a query, once and before its deadline.
+
+        Args:
+            query_id: The `id` of a `QueryEvent` that was received on this connection.
+            payload: The response data.
+        """
         request = {
             "ID": check_int("query_id", query_id, 0, UINT64_MAX),
             "Payload": check_bytes("payload", payload),
@@ -284,30 +384,84 @@ class SerfClient:
         self._execute("respond", request)
 
     def install_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Add an encryption key (16, 24 or 32 bytes as base64) on all nodes.
+        """Add a gossip encryption key on all nodes.
 
-        All four key methods raise SerfKeyError unless all nodes have succeeded.
+        Args:
+            key: A key of 16, 24 or 32 bytes, encoded as base64.
+            timeout_s: The timeout for this call, instead of the client's default.
+
+        Returns:
+            The number of nodes that responded, and their messages.
+
+        Raises:
+            SerfKeyError: At least one node failed or did not respond.
         """
         return self._keys("install-key", {"Key": check_text("key", key)}, timeout_s)
 
     def use_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Make all nodes encrypt with this key, which must already be installed."""
+        """Make all nodes encrypt with the given key.
+
+        Args:
+            key: A base64 key that is already installed.
+            timeout_s: The timeout for this call, instead of the client's default.
+
+        Returns:
+            The number of nodes that responded, and their messages.
+
+        Raises:
+            SerfKeyError: At least one node failed or did not respond.
+        """
         return self._keys("use-key", {"Key": check_text("key", key)}, timeout_s)
 
     def remove_key(self, key: str, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Remove a key from all nodes. A node refuses to remove the key that it encrypts with."""
+        """Remove an encryption key from all nodes.
+
+        Args:
+            key: The base64 key. A node refuses to remove the key that it encrypts with.
+            timeout_s: The timeout for this call, instead of the client's default.
+
+        Returns:
+            The number of nodes that responded, and their messages.
+
+        Raises:
+            SerfKeyError: At least one node failed or did not respond.
+        """
         return self._keys("remove-key", {"Key": check_text("key", key)}, timeout_s)
 
     def list_keys(self, *, timeout_s: float | None = None) -> KeyAnswer:
-        """Return the keys, and how many nodes have each."""
+        """List the encryption keys that are installed in the cluster.
+
+        Args:
+            timeout_s: The timeout for this call, instead of the client's default.
+
+        Returns:
+            A result whose `keys` maps each key to the number of nodes that have it.
+
+        Raises:
+            SerfKeyError: At least one node failed or did not respond.
+        """
         return self._keys("list-keys", None, timeout_s)
 
     def stats(self, *, timeout_s: float | None = None) -> dict[str, dict[str, str]]:
-        """Return the agent's statistics by section. All values are strings."""
+        """Fetch the agent's statistics.
+
+        Args:
+            timeout_s: The timeout for this call, instead of the client's default.
+
+        Returns:
+            The statistics by section and name. All values are strings.
+        """
         return self._connection("stats").call("stats", None, types.parse_stats, timeout_s=timeout_s)
 
     def get_coordinate(self, node: str) -> Coordinate | None:
-        """Return the node's network coordinate, or None if the agent has no coordinate for it."""
+        """Look up a node's network coordinate.
+
+        Args:
+            node: The name of the node.
+
+        Returns:
+            The coordinate, or None if the agent has none for that node.
+        """
         request = {"Node": check_text("node", node)}
         return self._connection("get-coordinate").call("get-coordinate", request, types.parse_coordinate)
 
@@ -316,7 +470,18 @@ class SerfClient:
         return self._connection("poll").fileno()
 
     def wait_any(self, streams: Sequence[S], timeout_s: float | None) -> S | None:
-        """Return the first stream on which `next` would not wait, or None after `timeout_s`."""
+        """Wait until one of several streams is ready.
+
+        Args:
+            streams: Streams that were opened by this client.
+            timeout_s: How long to wait, or None to wait indefinitely.
+
+        Returns:
+            The first stream on which `next` would not block, or None after a timeout.
+
+        Raises:
+            BadInput: A stream belongs to another client.
+        """
         conn = self._connection("any of several streams")
         if any(stream.conn is not conn for stream in streams):
             raise BadInput("wait_any takes streams of this client only")

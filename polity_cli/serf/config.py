@@ -1,4 +1,4 @@
-"""The configuration of the local Serf agent, which its RPC does not show.
+"""Reads the configuration of the local Serf agent, which is not available through RPC.
 
 The rules are those of `serf agent`, in cmd/serf/command/agent/{command,config}.go of Serf's source.
 """

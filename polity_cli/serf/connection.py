@@ -1,4 +1,4 @@
-"""One connection to a Serf agent, which carries requests, their answers, and the records of streams.
+"""Multiplexes requests, replies and streams over one connection to a Serf agent.
 
 Each request has a number, `Seq`, which is never reused on a connection. An answer is a header with the same
 `Seq`, and sometimes a body. The header does not say whether a body follows; that depends on the command:

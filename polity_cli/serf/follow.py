@@ -38,18 +38,30 @@ def follow(
     longest_retry_s: float = 5.0,
     tick_s: float = 0.25,
 ) -> Generator[tuple[SerfClient, Event | None], None, None]:
-    """Yield each event with the client that received it, and None after each `tick_s` of silence.
+    """Follow a Serf agent's events, and reconnect whenever the connection fails.
 
-    Use the client's `respond` to answer a QueryEvent. Calls on the client may raise SerfUnreachable; the
-    caller can ignore that error and keep iterating.
+    Use the yielded client's `respond` method to answer a `QueryEvent`. Calls on that client may raise
+    `SerfUnreachable`, which you can ignore and keep iterating.
 
-    `wait` is a function like `threading.Event().wait`: it sleeps for the given seconds and returns whether to
-    stop. The generator then finishes within `tick_s`.
+    Args:
+        connect: A function that returns a new client.
+        events: Event filters, as for `SerfClient.stream`.
+        wait: A function like `threading.Event().wait`, which sleeps for the given number of seconds and
+            returns whether to stop. The generator then finishes within `tick_s`.
+        draw: Returns a random number from 0 to 1, which shortens each retry delay by up to half.
+        on_change: Called when the connection is made or lost, and when events were missed. A timeout or an
+            invalid reply counts as a lost connection.
+        first_retry_s: The first delay before reconnecting. It doubles after each failure.
+        longest_retry_s: The maximum delay before reconnecting.
+        tick_s: How long to wait for an event before yielding None instead.
 
-    After a lost connection, a time-out or an answer that is not Serf's, `follow` calls `on_change` and
-    reconnects. The delay starts at `first_retry_s` and doubles up to `longest_retry_s`. `draw` supplies the
-    jitter: a random number from 0 to 1, which shortens each delay by up to half. SerfAuthError and BadInput
-    are raised to the caller, as is the SerfRequestError for a bad event filter.
+    Yields:
+        The current client, and an event or None.
+
+    Raises:
+        SerfAuthError: The RPC token is missing or wrong.
+        SerfRequestError: An event filter is invalid.
+        BadInput: An argument has the wrong type.
     """
     filters = [events] if isinstance(events, str) else list(events)
     failures = 0

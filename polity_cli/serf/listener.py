@@ -1,8 +1,9 @@
-"""Decides whether the program at Serf's RPC address may have the token.
+"""Decides whether it is safe to send the RPC token to the process at Serf's address.
 
-Serf's RPC takes the token in the clear, and Serf proves nothing first. While Serf is down, any local user can
-listen at its port. So the client asks the kernel which user has accepted the connection. A Serf may run as an
-ordinary user, so without `serf_user` such a user is refused only if the port is known to be another user's.
+The token is sent in plain text, and Serf does not authenticate itself first. While Serf is down, any local
+user can listen on its port, so the client asks the kernel which user accepted the connection. Serf may run as
+an ordinary user. Without `serf_user`, such a user is therefore rejected only if the port is known to belong
+to someone else.
 """
 
 import errno

@@ -1,10 +1,13 @@
-"""The states of a node in Serf. They stand apart from `types.py`, which takes a hook long to import."""
+"""Defines the states of a Serf member.
+
+They are not in `types.py`, because importing that would slow down the hook.
+"""
 
 from enum import StrEnum
 
 
 class MemberStatus(StrEnum):
-    """Serf's word for a node. Records keep the word as Serf has sent it, so compare with `==`."""
+    """The status of a Serf member. Records contain plain strings, so compare with `==`."""
 
     ALIVE = "alive"
     LEAVING = "leaving"

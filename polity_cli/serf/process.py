@@ -1,4 +1,4 @@
-"""What /proc shows of the local Serf agent and its RPC does not: its process, and where it binds."""
+"""Uses /proc to find the local Serf agent's process and bind address, which RPC does not expose."""
 
 import ipaddress
 import os

@@ -1,4 +1,4 @@
-"""A stream: the many records with which a Serf agent answers a `stream`, `monitor` or `query` command."""
+"""Provides `Stream`, the sequence of records that a `stream`, `monitor` or `query` command returns."""
 
 from collections import deque
 from collections.abc import Callable
@@ -38,11 +38,19 @@ class Stream(Receiver, Generic[T]):
         return self._closed or self.failure is not None or self.conn.closed
 
     def next(self, timeout_s: float | None) -> T | None:
-        """Return the next record, or None if there is none within `timeout_s` seconds (None: no limit).
+        """Wait for the next record.
 
-        Raises StreamClosed after the last record, SerfProtocolError for a record that is not Serf's, and
-        SerfUnreachable if the connection is lost. At a gap of dropped records it raises StreamOverflow once;
-        the next call returns the first record after the gap.
+        Args:
+            timeout_s: How long to wait, or None to wait indefinitely.
+
+        Returns:
+            The record, or None after a timeout.
+
+        Raises:
+            StreamClosed: There are no more records.
+            StreamOverflow: Records were dropped at this point. The next call continues after the gap.
+            SerfProtocolError: The agent sent an invalid record.
+            SerfUnreachable: The connection was lost.
         """
         self.conn.read_until(self.ready, None if timeout_s is None else monotonic() + timeout_s)
         with self.conn.lock:

@@ -1,4 +1,4 @@
-"""Typed records for what a Serf agent sends: members, events, answers to queries, and results of commands.
+"""Defines typed records for what a Serf agent sends: members, events, query responses and results.
 
 Each `parse_*` function turns a decoded body into a record. Unknown keys are ignored, because newer agents may
 add some. A missing key or a wrong type raises SerfProtocolError. Go sends empty slices and maps as nil, which
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Member(NamedTuple):
-    """A node as an agent sees it. `status` is a word of `MemberStatus`, and `addr` an IP address."""
+    """A node in the Serf cluster. `status` is a `MemberStatus` value, and `addr` is an IP address."""
 
     name: str
     addr: str

@@ -1,1 +1,1 @@
-"""Files, locks, processes, signals and clocks of the operating system."""
+"""Wraps operating system facilities: files, locks, processes, signals, clocks and systemd."""

@@ -1,4 +1,4 @@
-"""Checks the types of a program's arguments, which would otherwise fail deep inside, or in another thread."""
+"""Checks the types of library arguments early, so that mistakes do not surface later or in another thread."""
 
 import collections.abc
 import os

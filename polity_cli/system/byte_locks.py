@@ -1,4 +1,4 @@
-"""Locks on single bytes of a file, whose positions put waiting processes in order.
+"""Locks single bytes of a file, so that waiting processes can be ordered by offset.
 
 Such a lock belongs to the open file, and the kernel releases it when the last descriptor is closed.
 """

@@ -1,7 +1,7 @@
-"""Tells whether the function that has entered something is still at work in this thread.
+"""Determines whether the function that entered a context manager is still running in this thread.
 
-A thread alone does not tell: a thread of a pool enters a context manager for one request, and then serves the
-next one while another thread leaves that manager.
+Comparing threads is not enough. A pool thread may enter a context manager for one request and then serve the
+next, while another thread exits that context manager.
 """
 
 import sys

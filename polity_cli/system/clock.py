@@ -1,4 +1,4 @@
-"""The clock for time limits and leases, which no change of the wall clock affects; times for JSON."""
+"""Provides a clock for timeouts and leases that ignores wall clock changes, and formats times for JSON."""
 
 import time
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Finds out whether a disk hangs, without hanging."""
+"""Detects a hung disk without blocking the calling process."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Announces addresses to the machines on an Ethernet, and asks which of them have an address."""
+"""Announces IP addresses on an Ethernet segment, and probes whether another machine is using one."""
 
 import select
 import socket

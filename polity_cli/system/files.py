@@ -1,4 +1,4 @@
-"""Atomic and durable file writes: when a call returns, the file survives `kill -9` and a power cut.
+"""Writes files atomically and durably, so that they survive `kill -9` and power loss once a call returns.
 
 Ledgers are written by SQLite instead; see `voter/database.py`.
 """

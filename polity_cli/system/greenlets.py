@@ -1,4 +1,4 @@
-"""What polity needs under gevent, whose monkey-patching turns threads into greenlets.
+"""Supports running under gevent, whose monkey-patching turns threads into greenlets.
 
 gevent may patch after polity was imported. So modules fetch `threading.Lock`, `select.poll` and
 `time.sleep` when they use them, and never block while they hold a lock that was made at import.

@@ -1,4 +1,4 @@
-"""The IP addresses of this machine, as the kernel lists and changes them; see rtnetlink(7)."""
+"""Lists and changes this machine's IP addresses through rtnetlink(7)."""
 
 import fcntl
 import os

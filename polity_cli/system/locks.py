@@ -1,4 +1,4 @@
-"""Locks between processes: flock(2) on files that are never replaced.
+"""Provides locks between processes, using flock(2) on files that are never replaced.
 
 The kernel releases such a lock when the last descriptor of the open file is closed. So a killed process
 leaves no lock behind, and a child that inherits the descriptor keeps the lock after its parent exits.

@@ -1,4 +1,4 @@
-"""The logger of all of polity, and its output in the long-running processes."""
+"""Provides polity's logger, and configures its output in long-running processes."""
 
 import logging
 import os

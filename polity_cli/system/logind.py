@@ -1,6 +1,6 @@
-"""Lists the login sessions of this machine, from the records that sd-login(3) reads too.
+"""Lists this machine's login sessions from the files that sd-login(3) reads.
 
-That needs no process and no answer of logind, so it also serves a stop that must not wait.
+This needs neither a subprocess nor a reply from logind, so it can be used during a stop that must not block.
 """
 
 import os

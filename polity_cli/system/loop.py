@@ -1,8 +1,8 @@
-"""Event loops, and the threads that do their blocking calls.
+"""Provides event loops, and worker threads for their blocking calls.
 
-State belongs to the loop. A `Worker` returns results to the loop, and other threads reach the loop by
-`EventLoop.call`, so no lock is needed. This module is apart from `threads.py` because asyncio takes long to
-import, and a hook does without it.
+Only the loop touches its state. A `Worker` returns results to the loop, and other threads use
+`EventLoop.call`, so no locks are needed. This is separate from `threads.py` because asyncio is slow to
+import, and the hook does not need it.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Keeps needrestart from restarting supervisors, jobs and the watchdog's owner after an upgrade."""
+"""Stops needrestart from restarting supervisors, jobs and the watchdog service after a package upgrade."""
 
 from polity_cli.errors import Unfit
 from polity_cli.system.log import logger

@@ -1,4 +1,4 @@
-"""The last line of what a check has printed, which usually says why the check has failed."""
+"""Extracts the last line of a check's output, which usually explains why it failed."""
 
 KEPT_BYTES = 4096
 """How much of the end of a check's output is searched for its last line."""

@@ -1,4 +1,4 @@
-"""Keeps users' commands from inheriting the precedence that `precedence_units.py` gives to polity."""
+"""Prevents users' commands from inheriting the priority that `precedence_units.py` gives to polity."""
 
 import os
 from collections.abc import Callable

@@ -1,8 +1,9 @@
-"""The settings of systemd that let agent, Serf and supervisors keep their roles on a busy node.
+"""Gives `polity agent`, Serf and the supervisors priority in systemd, so that a busy node keeps its roles.
 
-A nice value counts only within a control group, and memory is protected only if all groups above are. So
-these units get a slice at the top, beside system.slice and user.slice. Users' checks run in it too, which is
-why its weight is no greater than that of the others. What a container refuses, systemd leaves out.
+A nice value applies only within a control group, and memory is protected only if all parent groups are. These
+units therefore get a top-level slice, next to system.slice and user.slice. Users' health checks run in it
+too, so its weight is no higher than that of the others. In a container, systemd skips any setting that is not
+permitted.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Lets a command ask a process on the same machine to reload, and wait for the result. A signal cannot."""
+"""Asks a local process to reload and waits for the result, which a signal could not return."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""A request to stop, which wakes those who wait."""
+"""Provides `Stop`, a cancellation flag that wakes the threads that wait on it."""
 
 import threading
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""Daemon threads for background work.
+"""Runs background work in daemon threads.
 
 `ThreadPoolExecutor` joins its threads at exit, so a call that hangs on a disk or a webhook would keep the
 process from exiting. Daemon threads do not.

@@ -1,4 +1,4 @@
-"""Timers of the kernel that count while the machine sleeps, which no timer of Python 3.11 does."""
+"""Provides kernel timers that keep counting during suspend, unlike the timers in Python 3.11."""
 
 import ctypes
 import os

@@ -1,4 +1,4 @@
-"""The sleep of a thread that keeps a deadline."""
+"""Provides an interruptible sleep for a thread that enforces a deadline."""
 
 import select
 import socket

@@ -1,1 +1,5 @@
-"""How messages travel between nodes."""
+"""Carries messages between nodes, over direct TLS connections or through Serf queries.
+
+`port.py` defines the interface. `direct.py` sends through the local `polity agent`, whose server is in
+`exchange/`, and falls back to `serf_queries.py`.
+"""

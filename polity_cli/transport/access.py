@@ -1,16 +1,17 @@
-"""How a process reaches the agent of its node: every user of the node's Serf may use its agent.
+"""Connects a process to the local `polity agent`. Anyone who can use the local Serf agent may connect.
 
-Root and the agent's user connect to the socket in the state directory. Every other process reads the token in
-the agent's Serf tag, and connects to the agent's *shared socket*, an abstract socket (unix(7)) of its network
-namespace. The name of that socket and the proofs of both sides are keyed hashes of the token.
+Root and the agent's user connect to the socket in the state directory. Other processes read the token from
+the agent's Serf tag, and connect to its *shared socket*, an abstract socket (unix(7)) in its network
+namespace. The socket's name and the proofs that both sides present are keyed hashes of the token.
 
-- The agent binds the name before it publishes the token, so nobody can take the name first.
-- The process sends its proof, and the agent answers a correct proof with its own. The process sends nothing
-  else until then.
-- The proofs need no challenge. Another user can bind the name only after the agent has given up the
-  token, and no token returns. So the proof that an impostor collects opens nothing.
+- The agent binds the name before it publishes the token, so nobody else can bind it first.
+- The process sends its proof, and the agent replies to a correct proof with its own. The process sends
+  nothing else until then.
+- No challenge is needed. Another user can bind the name only after the agent has discarded the token, and
+  tokens are never reused, so a proof that an impostor collects is worthless.
 
-The process's proof also says what the connection is for: MESSAGES to the voters, or one CALL (`lending.py`).
+The process's proof also selects the purpose of the connection: MESSAGES to the voters, or one CALL
+(`lending.py`).
 """
 
 import hmac
@@ -39,7 +40,7 @@ class _AgentAccess(NamedTuple):
 
 
 _proven: dict[tuple[str, str], _AgentAccess] = {}
-"""The agents that have proved themselves to this process, which can so reach them while Serf is down."""
+"""The agents that this process has authenticated. The cache keeps them reachable while Serf is down."""
 
 
 def proof(token: str, purpose: str) -> bytes:
@@ -66,7 +67,7 @@ def token_of(members: Iterable[Member], namespace: str, node: str) -> str:
 
 
 class Handshake:
-    """Awaits the agent's proof on a new connection. If `is_trusted`, the same process has proved itself."""
+    """Verifies the agent's proof on a new connection. `is_trusted` means that it was verified before."""
 
     def __init__(self, key: tuple[str, str], agent: _AgentAccess) -> None:
         self.is_trusted = _proven.get(key) == agent and agent.credentials != _OUTSIDER
@@ -75,7 +76,10 @@ class Handshake:
         self._agent = agent
 
     def finish(self, sock: socket.socket) -> None:
-        """Raises BlockingIOError if the proof has yet to arrive, and another OSError if it is wrong."""
+        """Check the proof.
+
+        Raises BlockingIOError if it has not arrived, or another OSError if it is wrong.
+        """
         if not hmac.compare_digest(sock.recv(PROOF_BYTES), proof(self._agent.token, AGENT)):
             raise ConnectionRefusedError(0, "the program at the agent's socket does not know its token")
         _proven[self._key] = self._agent

@@ -1,11 +1,11 @@
-"""Reaches the voters through this node's agent, and with Serf queries where that is not enough.
+"""Sends messages to the voters through the local `polity agent`, with Serf queries as a fallback.
 
-A message goes to the agent, which forwards it over its direct connections (see `exchange/`). A Serf query
-with the same message follows if the agent cannot reach a majority, or any of the voters that have yet to
-answer. The agent judges that (`exchange/silence.py`). The query also follows if the agent itself is silent. A
-voter may safely handle a message twice, so either answer may arrive first.
+The agent forwards each message over its direct connections (see `exchange/`). The same message is also sent
+as a Serf query if the agent reports that it cannot reach a majority, or cannot reach any of the voters that
+have not replied yet (`exchange/silence.py`), or if the agent itself does not respond. Voters can safely
+handle a message twice, so either reply may arrive first.
 
-A voter that is merely slow gets neither a query nor a repeat, because it has the message already.
+A voter that is only slow gets neither a query nor a retry, because it already has the message.
 """
 
 import select
@@ -41,24 +41,24 @@ from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 NOTICE = 0
-"""The number of the agent's notices, which no request has. Processes of earlier versions ignore them."""
+"""The request number reserved for the agent's notices. Older versions ignore them."""
 HEARTBEAT_S = 0.06
 """How often the agent shows a waiting process that it is alive."""
 QUERY_AFTER_S = 0.25
 """A holder waits this long for a silent agent, which may hang, or be too old to send heartbeats."""
 AGENT_PATIENCE_S = 1.0
-"""Other processes lose no role by waiting, so they allow for an agent on a busy machine."""
+"""The same wait for non-holders. They risk no role, so they can allow for a busy machine."""
 _SHORT_LEASE_S = 4
 _SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
-"""The renewal of a short lease needs most of its time for the way by Serf."""
+"""The same wait when renewing a short lease, which needs most of its time for the Serf fallback."""
 _MANY_QUERY_AFTER_S = 2.0
 """The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
 few roles, so one Serf query would lead to hundreds more."""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 _SEND_TIMEOUT_S = 1.0
-"""An agent that leaves a full socket unread for this long hangs."""
+"""The agent is considered hung if it does not read a full socket for this long."""
 _PROOF_TIMEOUT_S = 2.0
-"""An agent proves itself within milliseconds, even on a busy machine within this time."""
+"""The handshake timeout. The agent normally needs milliseconds, but the machine may be busy."""
 MEMBERS_CACHE_S = 1.0
 """Serf itself needs several seconds to notice a failed node."""
 
@@ -284,7 +284,7 @@ class DirectNetwork:
         self.own_voter = ""
         self.enrolled: set[str] = set()
         self.spares_serf = False
-        """Whether no query may follow a message that the agent has taken."""
+        """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._patience_s = patience_s
         self._is_agent_silent = self._has_heard_agent = False
         self._link = link
@@ -303,10 +303,10 @@ class DirectNetwork:
         self._by_serf.close()
 
     def start_session(self, voters: Collection[str]) -> None:
-        """Forget what may be outdated after a pause. The holder of a role passes the nodes of its `voters`.
+        """Reset cached state for a new session. A holder passes the node names of its `voters`.
 
-        For a holder the agent alone is enough: Serf may fail. And its queries are never held back, so that
-        no other process can cost it its role.
+        A holder needs only the agent, and tolerates Serf failures. Its queries are never throttled, so that
+        load from other processes cannot make it lose its role.
         """
         self._link.notice_hang_up()
         self._by_serf.is_for_holder = bool(voters)
@@ -340,7 +340,7 @@ class DirectNetwork:
 
     @property
     def may_be_unsent(self) -> bool:
-        """Whether the agent has shown no life since the latest request, and still has time to do so."""
+        """Whether the agent has not responded since the latest request, but has not timed out either."""
         return not self._has_heard_agent and self.expects_answers
 
     def ask(self, message: Query, *, again: bool) -> None:
@@ -367,7 +367,10 @@ class DirectNetwork:
                 request.query_at_s = min(request.query_at_s, other.query_at_s)
 
     def _repeat(self, message: Query, nodes: set[str], earlier: list[_SentRequest]) -> None:
-        """Ask only these nodes, which may have a newer answer by now. `earlier` still decide on a query."""
+        """Resend only to `nodes`, whose reply may have changed.
+
+        `earlier` still controls the Serf fallback.
+        """
         for request in earlier:
             request.again = True
         if nodes and (number := self._ask_agent(message, sorted(nodes))) is not None:
@@ -518,7 +521,7 @@ class DirectNetwork:
 
     @property
     def message_bytes(self) -> int:
-        """Messages may exceed the size of a Serf query only if all voters answer directly."""
+        """The message size limit. It exceeds that of a Serf query only if all voters reply directly."""
         is_direct = self._link.is_open and self._voters() <= self._reached
         return REPLY_BYTES if is_direct else self._by_serf.message_bytes
 
@@ -527,7 +530,7 @@ class DirectNetwork:
         return {node.name for node in self.last_members if node.is_live_voter}
 
     def announce(self, news: Announce) -> None:
-        """Let the agent spread the news, so that this process need not wait for Serf."""
+        """Announce a decision, through the agent if possible, so that this process does not wait for Serf."""
         if self._link.is_open:
             self._link.ask(codec.encode(news), None)
         else:

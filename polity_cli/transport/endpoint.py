@@ -1,4 +1,4 @@
-"""An agent's addresses: a TCP port for other agents, published in a Serf tag, and a local unix socket."""
+"""Describes an agent's addresses: the TCP port that it publishes in a Serf tag, and its unix socket."""
 
 import os
 from collections.abc import Iterator

@@ -1,8 +1,7 @@
-"""Calls by which a process without access to the agent's state directory gets what a run needs from there.
+"""Lets a process without access to the state directory use run files through the agent.
 
-The agent lends a run file by passing an open descriptor. The process locks that descriptor itself. So the
-lock depends on no connection: it lasts exactly as long as the process keeps it, also while the agent
-restarts.
+The agent passes an open file descriptor, which the process locks itself. The lock therefore does not depend
+on any connection. It lasts exactly as long as the process keeps it, even if the agent restarts.
 """
 
 import socket

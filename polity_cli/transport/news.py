@@ -1,9 +1,9 @@
-"""Lets the agent wake the processes of its node when a role or its queue changes.
+"""Lets the agent notify local processes when a role or its queue changes.
 
-A process subscribes on the agent's socket. The agent replies at once, and again after each change. The
-process then reads the role itself. Of the waiters for a role the agent wakes only the first, because the
-others could not get the role anyway. A waiter also hears the new term and its holder, so that it can stay
-away from the voters while its turn is far.
+A process subscribes on the agent's socket. The agent replies immediately, and again after each change; the
+process then reads the role itself. Only the first local waiter for a role is notified, because the others
+could not get the role anyway. A waiter also receives the new term and holder, so that it does not have to
+query the voters while it is far back in the queue.
 """
 
 import os
@@ -26,20 +26,23 @@ from polity_cli.transport.direct import AgentLink
 
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
-"""An agent of an earlier version takes this for a subscription, and so gives itself away by a reply."""
+"""Cancels a subscription. Older agents mistake it for a new one, so a reply identifies such an agent."""
 _NEWS = b"!"
 _WITH_TENURE = "+"
-"""Ends the rank of a waiter. Waiters of earlier versions accept only news without a tenure."""
+"""A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
 _MOST_SUBSCRIPTIONS = 4096
 """For each connection."""
 _RETRY_S = 1.0, 10.0
-"""An agent restarts within a second. But nodes with hooks never have one, and each poll costs Serf a call."""
+"""The first and longest reconnect delays.
+
+An agent restarts within a second, but nodes with hooks never have one, and each attempt costs a call to Serf.
+"""
 
 Reply = Callable[[bytes], object]
 
 
 class Subscribers:
-    """The agent's side. Belongs to the thread of its event loop."""
+    """The agent's registry of subscriptions. Use it only from the event loop's thread."""
 
     def __init__(self) -> None:
         self._ranks: dict[bytes, dict[Reply, bytes]] = defaultdict(dict)
@@ -120,7 +123,7 @@ class Subscription:
 
 
 class News:
-    """A process's side: one connection for all subscriptions, while there are any. Thread-safe.
+    """Multiplexes all subscriptions of a process over one connection to the agent. Thread-safe.
 
     It has no thread, because `polity run` forks its watchdog after it has waited. One of the waiting threads
     reads for all, and another one takes over when the reader returns.
@@ -169,7 +172,7 @@ class News:
             self._disconnect()
 
     def wait(self, subscription: Subscription, timeout_s: float, stop: Stop) -> dict[str, int]:
-        """Sleep until the agent has news, and return `changed`. The end of the agent is news too."""
+        """Wait for a notification or the loss of the agent, and return the changed roles."""
         until_s = monotonic() + timeout_s
         self._connect()
         link = self._link
@@ -192,7 +195,7 @@ class News:
         return changed
 
     def close_inherited(self) -> None:
-        """After a fork: otherwise the parent's waiters would stay the first of their node after its death."""
+        """Close the connection in a forked child, or a dead parent's waiters would stay first in line."""
         self._lock, self._subscriptions = threading.Lock(), set()
         if self._link is not None:
             self._link.close()
@@ -212,7 +215,7 @@ class News:
                     self._wake(next(iter(self._waiting)))
 
     def _wake(self, subscription: Subscription) -> None:
-        """Takes no lock, because `Stop.set` calls it."""
+        """Wake the subscription's thread. This takes no lock, because `Stop.set` calls it."""
         if self._reader is subscription and self._bell >= 0:
             os.eventfd_write(self._bell, 1)
         subscription.wakeup.wake()
@@ -227,7 +230,8 @@ class News:
             with suppress(OSError):
                 if self._bell < 0:
                     self._bell = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-                    weakref.finalize(self, os.close, self._bell).atexit = False  # exit handlers may ring
+                    # Exit handlers may still use it.
+                    weakref.finalize(self, os.close, self._bell).atexit = False
                 link = AgentLink(self._agent)
         finally:
             with self._lock:
@@ -237,7 +241,8 @@ class News:
                     for role in subscription.numbers:
                         self._send(subscription, role)
                 if link is not None and self._reader is not None:
-                    self._wake(self._reader)  # it sleeps without a connection, and so reads for nobody
+                    # It went to sleep without a connection, so nothing is being read.
+                    self._wake(self._reader)
 
     def _send(self, subscription: Subscription, role: str) -> None:
         if self._link is not None:

@@ -1,4 +1,4 @@
-"""Processes report the outcome of each operation to the agent of their node, which counts it in its metrics.
+"""Reports the outcome of each operation to the local agent, for its metrics.
 
 Only an agent that serves HTTP has the socket for these reports. A report is one datagram, which is dropped
 unless it can be sent at once, so no operation waits for the metrics or fails because of them.

@@ -1,4 +1,4 @@
-"""Tells a long-running process whether its node has the voters' tag."""
+"""Lets a long-running process check whether its node has the voter tag."""
 
 import re
 from math import inf
@@ -10,7 +10,7 @@ from polity_cli.transport.serf_queries import VOTER_TAG
 
 
 class OwnTag:
-    """Asks Serf, because its event about a new tag comes seconds after the first query for the new voter."""
+    """Polls Serf for the tag, because the event for a new tag arrives seconds after the first query."""
 
     def __init__(self, namespace: str, node: str) -> None:
         self._namespace = namespace
@@ -19,7 +19,7 @@ class OwnTag:
         self._asked_s = -inf
 
     def is_set(self, serf: SerfClient) -> bool:
-        """The answer is at most a gossip tick old. Raises SerfError."""
+        """Return whether the tag is set, cached for at most one gossip tick. Raises SerfError."""
         if monotonic() >= self._asked_s + GOSSIP_TICK_S:
             own = serf.members_filtered(name=re.escape(self._node))
             self._is_set = any(member.tags.get(self._namespace) == VOTER_TAG for member in own)

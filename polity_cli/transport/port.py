@@ -1,4 +1,4 @@
-"""How operations reach the voters: the interface that every transport implements.
+"""Defines the interface that every transport to the voters implements.
 
 A transport may lose, delay, reorder and duplicate messages. Operations repeat a message until they have
 enough answers, and handling it twice does no harm. A transport may therefore send one message over two
@@ -13,7 +13,7 @@ from polity_cli.serf.member_status import MemberStatus
 GOSSIP_TICK_S = 0.2
 """Serf sends its messages this often, so each round trip by Serf takes up to this long."""
 ANSWER_S = 2.0
-"""Enough for one answer of a hook, with a lost query. For questions that must not hold their caller up."""
+"""A short timeout for non-essential queries. It allows for one hook reply and one lost query."""
 
 
 class Received(NamedTuple):
@@ -39,7 +39,7 @@ class Node(NamedTuple):
 
     @property
     def is_live_voter(self) -> bool:
-        """Whether the node is alive and has the voters' tag. It need not be enrolled."""
+        """Whether the node is alive and has the voter tag. It may not be on the voter list yet."""
         return self.votes and self.status == MemberStatus.ALIVE
 
 

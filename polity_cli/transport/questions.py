@@ -1,7 +1,7 @@
-"""Questions to the agents of any nodes, beside consensus. A question has a topic, and both ways carry a map.
+"""Sends requests outside the consensus protocol, such as for status reports, to any node's agent.
 
-They travel only by direct connections, never by Serf's gossip. A node with a hook, an agent of an earlier
-version and a silent node all give no answer.
+Such a *question* has a topic, and both request and reply carry a map. Questions use only direct connections,
+never Serf's gossip. There is no reply from a node with a hook, an older agent, or an unreachable node.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -73,10 +73,10 @@ def ask(
 def _by_agent(
     agent: AgentAddress, nodes: Collection[str], message: bytes, deadline: Deadline
 ) -> Iterator[tuple[str, bytes]]:
-    """Yield the answers that this node's agent gets.
+    """Yield the replies that arrive through the local agent.
 
-    Half of the time is left to the caller if the agent hangs, or all its paths are broken. Slow nodes get the
-    whole time, because another connection would only cost them a handshake.
+    If the agent hangs or all its connections are broken, this returns after half the time, so that the caller
+    can connect directly. Slow nodes get the full time, because another connection would only add a handshake.
     """
     half_s = deadline.left_s() / 2
     awaited = set(nodes)

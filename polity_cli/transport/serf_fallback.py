@@ -1,4 +1,4 @@
-"""Serf queries beside this node's agent. With the agent, a holder goes on while Serf is down or hangs."""
+"""Uses Serf queries as a fallback for `polity agent`, and lets a holder tolerate Serf failures."""
 
 import select
 from collections.abc import Callable, Collection
@@ -12,10 +12,10 @@ from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 
 _MOST_QUEUED = 30
-"""Serf passes so many queries on in a second or two."""
+"""The query queue limit in a small cluster. Serf forwards this many in a second or two."""
 _FEW_NODES = 10
 _MOST_QUEUED_AMONG_MANY = 8
-"""In a larger cluster each node passes each query on eight times or more."""
+"""The limit in a larger cluster, where each node forwards each query at least eight times."""
 
 
 class SerfFallback(SerfNetwork):

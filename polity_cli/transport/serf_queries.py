@@ -1,4 +1,4 @@
-"""Reaches the voters with queries of the local Serf agent, and announces by user events.
+"""Sends requests to the voters as Serf queries, and announcements as Serf user events.
 
 Commands do not listen for announcements, although that would save some waiting. A client that streams events
 can crash the Serf agent when it disconnects (see `subscription.py`), and disconnecting safely takes too long
@@ -205,7 +205,7 @@ class SerfNetwork:
 
 
 def expect_tag(namespace: str) -> str:
-    """Return the name of the tag in which `polity init` says with how many voters the polity is founded."""
+    """Return the name of the tag in which `polity init` publishes the expected number of voters."""
     return f"{namespace}-expect"
 
 
@@ -236,5 +236,8 @@ def _one_query_at_a_time(addr: str) -> Iterator[None]:
 
 
 def leave_no_lock_file() -> None:
-    """Keep this process from creating the lock in $TMPDIR. Until it exists, only threads compete."""
+    """Stop this process from creating the lock file in $TMPDIR.
+
+    While there is none, a thread lock is used.
+    """
     _leaves_no_file.set()

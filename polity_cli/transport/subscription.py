@@ -1,4 +1,4 @@
-"""A subscription to the events of the local Serf agent, which survives restarts of the agent.
+"""Subscribes to the events of the local Serf agent, and reconnects when that agent restarts.
 
 A client that stops streaming at the wrong moment crashes its agent, so a subscription disconnects with care.
 The agent hands each event to its handlers one after the other, from a list that it copies beforehand. Each

@@ -1,1 +1,1 @@
-"""The voter: answers messages, and keeps its promises and votes in a durable ledger."""
+"""Implements the voter, which replies to requests and stores its promises and votes in a durable ledger."""

@@ -1,7 +1,8 @@
-"""The last known gossip address of each voter's node, which Serf forgets (see `membership/rejoin.py`).
+"""Stores each voter's last known gossip address, which Serf would forget (see `membership/rejoin.py`).
 
-Each line has an address, a blank and a name. It is not JSON, whose import would slow down every hook. The
-file is only a hint, so a missing file is an empty book, and a damaged line an address that nobody answers.
+Each line contains an address, a space and a node name. The format is not JSON, because importing that module
+would slow down every hook. The file is only advisory: a missing file counts as empty, and a damaged line is
+just an address that does not respond.
 """
 
 from collections.abc import Mapping

@@ -1,15 +1,17 @@
-"""Lets an agent renew leases in its memory, so that a healthy holder never waits for a disk.
+"""Renews leases in the agent's memory, so that a healthy holder never waits for a disk.
 
-The agent *keeps* a lease of a beat if all of this holds after it has recorded the beat's time:
+The agent accepts (*keeps*) a lease in a heartbeat if all of the following are true after it has recorded the
+heartbeat's time:
 
-- the ledger has a note of that very lease, and a bound that outlasts the lease (`bound.py`);
-- the role's register has no later tenure;
-- the voter is in the beat's epoch, which is no joint epoch.
+- The ledger has a note for that exact lease, and a bound that expires after it (`bound.py`).
+- The role's register has no later tenure.
+- The voter is in the heartbeat's epoch, and that is not a joint epoch.
 
-So each later answer in this voter's name covers the lease: this agent's by its memory, that of any other
-process by the note or the bound. A change of the voters lists the lease, or else the beat finds its epoch.
+Every later reply from this voter therefore includes the lease. This agent has it in memory, and any other
+process sees the note or the bound. During a voter change, either the change lists the lease or the heartbeat
+sees the new epoch.
 
-A thread writes notes and bound ahead of time, and turns a lease into a plain row again when it has ended.
+A thread writes the notes and the bound in advance, and converts a lease back to an ordinary row when it ends.
 """
 
 import threading

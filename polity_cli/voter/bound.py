@@ -1,14 +1,17 @@
-"""How a ledger covers the leases that its agent renews in memory (`beats.py`). Both are rows of leases.
+"""Represents in the ledger the leases that the agent renews in memory (`beats.py`).
 
-A *note* says that the agent may renew one lease. A process that lacks the agent's memory counts a noted lease
-as renewed just now. A note is a row that is over, so earlier versions ignore it.
+It uses two special kinds of row in the lease table.
 
-The *bound* is a time by which all noted leases are over. It is the lease of ELECTORATE, which earlier
-versions add to every answer. This version sees through the bound, to the real lease of ELECTORATE.
+A *note* says that the agent may be renewing a particular lease. Other processes treat that lease as if it had
+just been renewed. A note is stored as an expired row, so older versions ignore it.
 
-The bound has a term below that of any real lease, so the lease of a change of the voters replaces it and
-cannot vanish under it. That may shorten the bound, but the message of a change covers all commands of earlier
-epochs (`consensus/lease_list.py`), and agents keep no beats in a joint epoch.
+The *bound* is a time by which all noted leases will have expired. It is stored as the lease of ELECTORATE,
+which older versions include in every reply. This version separates the bound from the real lease of
+ELECTORATE.
+
+The bound's term is lower than that of any real lease, so the lease from a voter change replaces it and cannot
+be hidden by it. This may shorten the bound, which is safe: the change's message covers all commands from
+earlier epochs (`consensus/lease_list.py`), and agents accept no heartbeats in a joint epoch.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,9 +1,9 @@
-"""An SQLite connection that a forked child does not keep.
+"""Provides an SQLite connection that is safe across fork.
 
-A child inherits SQLite's memory of its locks, but not the locks. If the child closed such a connection later,
-it could delete a log with the votes of other processes. Its own connections would share that memory, and so
-use a log that others have deleted. So a fork waits until no connection is in use, and the child closes them
-all at once.
+A child inherits SQLite's in-memory record of its locks, but not the locks themselves. If the child closed
+such a connection later, it could delete a write-ahead log that contains other processes' votes. Its own
+connections would share that record too, and could use a log that others have deleted. A fork therefore waits
+until no connection is in use, and the child closes them all immediately.
 """
 
 import os

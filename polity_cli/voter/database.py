@@ -1,4 +1,4 @@
-"""The SQLite connection of a ledger, which returns only data that is durable.
+"""Wraps a ledger's SQLite connection, and ensures that it returns only durable data.
 
 What a voter promised and accepted must survive `kill -9` and a power cut. Hooks, an agent and commands use
 the ledger at the same time.

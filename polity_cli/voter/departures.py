@@ -1,9 +1,8 @@
-"""A voter's record of the voters that left Serf and were not seen since: an empty file for each.
+"""Records which voters have left Serf and not returned, as one empty file per node.
 
-The hook updates the record for each member event, and so does each check of the electorate. Serf itself
-forgets absent nodes after a day and when it restarts, which may be before the next check. A node whose Serf
-agent was down does not know which nodes came back meanwhile, so only the records of a quorum count
-(`client/departures.py`).
+The record is updated by the hook on each member event, and by each check of the voter list. Serf itself
+forgets absent nodes after a day or a restart, which may be before the next check. A node whose Serf agent was
+down does not know who returned in that time, so a quorum has to agree (`client/departures.py`).
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Handles the messages that offer an electorate record to a voter, or fetch a record from it."""
+"""Handles the messages that send a voter list to a voter, or fetch one from it."""
 
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m

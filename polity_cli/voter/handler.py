@@ -1,4 +1,4 @@
-"""The request handler of a voter: applies one message to the ledger, and returns at most one reply.
+"""Handles a voter's requests: applies one message to the ledger, and returns at most one reply.
 
 A voter saves before it replies: `answer`, `respond` and `respond_to_all` return a reply only after the
 transaction was committed. If the commit fails, there is no reply. The hook, the agent, the library and the
@@ -88,7 +88,7 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
         case m.Renew() | m.RenewMany() | m.AskLease():
             return _lease(ledger, message)
         case m.Beat():
-            return None  # only the agent's memory keeps beats (`beats.py`)
+            return None  # heartbeats are handled only in the agent's memory (`beats.py`)
         case m.AskQueue() | m.AskExcerpt():
             return _queue(ledger, message)
         case m.PrepareMany() | m.AcceptMany():
@@ -264,7 +264,11 @@ def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
 
 
 def _list_leases(ledger: Ledger, query: m.ListLeases, reply_bytes: int) -> m.Reply:
-    """Reads the epoch first: once the voter has entered an epoch, it saves no lease of an earlier epoch."""
+    """List the active leases.
+
+    The epoch is read first, because no lease from an earlier epoch can be saved after the voter has entered a
+    new one.
+    """
     me = ledger.me()
     return _refuse(me, query) or m.LeaseList(
         query.attempt, *me[:3], lease_list.fitting(ledger.running_leases(), reply_bytes), me.serial
@@ -287,7 +291,7 @@ def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
 
 
 def _refuse(me: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery) -> m.Refusal | None:
-    """Return a refusal if the query is for another polity or epoch than this voter's, else None."""
+    """Return a refusal if the query is for a different cluster or epoch, and otherwise None."""
     if (query.polity, query.epoch) == (me.polity, me.epoch):
         return None
     read = m.Read(query.attempt, query.polity, query.epoch, ELECTORATE)

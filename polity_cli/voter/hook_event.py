@@ -1,14 +1,14 @@
-"""What `polity-hook` does for one Serf event.
+"""Handles one Serf event for `polity-hook`.
 
-Serf runs its handlers one after the other, so the hook never talks to the cluster and waits for nothing but
-the ledger. For longer work it starts separate processes:
+Serf runs its handlers one at a time, so the hook never contacts the cluster, and waits only for the ledger.
+It starts separate processes for longer tasks:
 
-- `polity voters tend` keeps the electorate in line with the cluster, and gives back roles whose `polity run`
-  on this node was killed.
+- `polity voters tend` updates the voter list, and releases roles whose local `polity run` was killed.
 - `failover/hook_process.py` manages failover when nodes join or leave, or a role becomes vacant.
-- `membership/hook_process.py` calls absent voters, after such events and before each check of the electorate.
+- `membership/hook_process.py` reconnects to missing voters, after such events and before each check of the
+  voter list.
 
-Serf starts the hook for every query, so modules that an ordinary query does not need are imported late.
+Serf starts the hook for every query, so modules that an ordinary query does not need are imported lazily.
 """
 
 import os

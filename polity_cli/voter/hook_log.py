@@ -1,4 +1,4 @@
-"""The log of the hook and of its failover process: a file, or syslog."""
+"""Sends the log of the hook and its failover process to a file or to syslog."""
 
 import logging
 import os

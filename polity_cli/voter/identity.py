@@ -1,9 +1,9 @@
-"""Notices that a node's disk was copied to another machine, which must not act as that node.
+"""Detects that a node's disk was cloned to another machine, which must not act as that node.
 
-A file beside the ledger records the marks of the node's machine. No single mark proves a copy: hosts are
-renamed, containers get new machine ids, and a disk may move to other hardware. So the record follows each
-such change, and only a machine with another host name *and* another machine id or other network cards is a
-copy.
+A file next to the ledger records the machine's identifiers. No single one proves a clone: hosts are renamed,
+containers get new machine IDs, and disks move to new hardware. The file is updated after each such change. A
+machine counts as a clone only if it has a different host name *and* either a different machine ID or
+different network interfaces.
 """
 
 import hashlib

@@ -1,16 +1,16 @@
-"""The leases in a voter's ledger: for how long commands of a role may still run. See `run/handover.py`.
+"""Stores leases in the ledger. A lease says how long a role's command may still run (`run/handover.py`).
 
-A lease is stored with its length and its start, in milliseconds since the machine booted. After a reboot, or
-after the ledger was moved to another machine, no clock tells how much time has passed: the wall clock may be
-wrong. The lease then *resumes* with what was left of it at the last time of its boot that the ledger shows.
-That time has certainly passed, so the lease never ends early, and a lease that was over stays over.
+A lease is stored as a duration and a start time, in milliseconds since boot. After a reboot, or after the
+ledger has moved to another machine, the elapsed time is unknown, because the wall clock may be wrong. The
+lease then *resumes* with the time that it had left at the ledger's last timestamp from the old boot. That
+much time has certainly passed, so a lease never expires early, and an expired lease stays expired.
 
-Any stored lease shows such a time, so a ledger that gets renewals needs nothing more. For quiet times the
-agent and the hook call `age`. That also ends the lease of a role that was released since, which would
-otherwise delay a take-over from a later holder.
+Every stored lease provides such a timestamp, so a ledger that receives renewals needs nothing more. During
+idle periods the agent and the hook call `age`. This also ends the lease of a role that has been released,
+which would otherwise delay a failover from a later holder.
 
-The places of waiting runs (`consensus/places.py`) are leases too. No command depends on a place, so a place
-simply ends with a reboot. `bound.py` has the rows for leases that an agent renews in its memory.
+Queue entries (`consensus/places.py`) are leases too. No command depends on them, so they simply expire at a
+reboot. See `bound.py` for the leases that an agent renews in memory.
 """
 
 import math

@@ -1,4 +1,4 @@
-"""A voter's durable state: one SQLite file for each node and namespace.
+"""Provides the ledger, a voter's durable state, as one SQLite file per node and namespace.
 
 This module knows what is stored. `database.py` makes the data durable and consistent among several processes,
 and `schema.py` opens and creates the file.

@@ -1,7 +1,7 @@
-"""What a node does with Serf's queries while it neither has the voters' tag nor is enrolled.
+"""Filters Serf queries on a node that has no voter tag and is not on the voter list.
 
-A query reaches every node, but only the answers of voters count. So a non-voter neither saves nor answers a
-message, unless the message may be for it. To the sender that is a lost message, which is always safe.
+Queries reach every node, but only the voters' replies count. A non-voter therefore ignores a message unless
+it may be addressed to it. To the sender this looks like a lost message, which is always safe.
 """
 
 from functools import lru_cache

@@ -1,4 +1,4 @@
-"""The electorate records in a voter's ledger. They arrive in pages, and each page is a row of `page`."""
+"""Stores voter lists in the ledger. They arrive in pages, each of which is a row in the table `page`."""
 
 from polity_cli.voter.database import LedgerDb
 from polity_cli.wire import electorate_codec

@@ -1,4 +1,4 @@
-"""The registers of the roles in a voter's ledger (table `register`), and their histories (table `seen`)."""
+"""Stores each role's register (table `register`) and history (table `seen`) in the ledger."""
 
 from collections.abc import Collection, Mapping
 from time import time

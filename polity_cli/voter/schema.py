@@ -1,4 +1,4 @@
-"""The file of a ledger: its path, its schema and migrations, and the errors that using it can raise.
+"""Defines the ledger file: its path, schema, migrations and error messages.
 
 The first process that opens a ledger creates it, in one transaction under the exclusive lock. So the file has
 either no voter id or its final one. Nothing here repairs or replaces a damaged file.

@@ -1,4 +1,4 @@
-"""The event handlers that make Serf start the hook."""
+"""Defines the Serf event handlers that start the hook."""
 
 import os
 import shlex

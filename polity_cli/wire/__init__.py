@@ -1,1 +1,1 @@
-"""Messages and records as bytes."""
+"""Defines the wire formats of messages, voter lists and node reports."""

@@ -1,4 +1,4 @@
-"""Encodes records of the electorate, computes their digests, and splits them into pages."""
+"""Encodes voter lists, computes their digests, and splits them into pages."""
 
 import hashlib
 

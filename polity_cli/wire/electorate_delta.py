@@ -1,4 +1,4 @@
-"""Encodes an electorate record as its difference from a base record, which most voters already hold.
+"""Encodes a voter list (a *record*) as a delta from an earlier one, which most voters already have.
 
 Records of a hundred voters often differ by only one or two voters, and a joint record contains nearly every
 voter twice. A delta is a msgpack array of pieces: bytes to append, and pairs `[offset, length]` to copy from

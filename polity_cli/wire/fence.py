@@ -1,4 +1,4 @@
-"""The names of the fences, as lines and reports have them."""
+"""Defines the names of the fencing methods, as used on command lines and in reports."""
 
 from enum import StrEnum
 

@@ -1,4 +1,4 @@
-"""Frames on a byte stream: a header with the length and a request number, which the answer repeats."""
+"""Frames messages on a byte stream. The header has the length and a request number that the reply repeats."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""What a node reports of its half of a mirrored disk."""
+"""Defines what a node reports about its replica of a DRBD mirror."""
 
 from collections.abc import Iterable
 from enum import StrEnum

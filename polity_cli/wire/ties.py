@@ -1,4 +1,4 @@
-"""What a supervisor's inspection adds to the report, and when two roles have the same disk or address."""
+"""Adds a supervisor's inspection results to the report, and detects roles that share a disk or address."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, StrEnum, auto

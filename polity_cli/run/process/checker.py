@@ -1,9 +1,9 @@
-"""The checker of `polity run`: a process that runs the health check again and again.
+"""Runs the health check of `polity run` periodically, in a separate process.
 
-It is a process of its own so that no check can delay the runner or the watchdog, whatever the check does. For
-each check it writes a line into a pipe: why the check has failed, or nothing. When the runner closes that
-pipe or dies, the checker kills the check and exits. If the checker is killed, the kernel kills the check's
-process group (`parent_death.py`).
+This way a misbehaving check cannot delay the runner or the watchdog. For each check, the process writes one
+line to a pipe: the reason for the failure, or an empty line. When the runner closes the pipe or dies, the
+checker kills the check and exits. If the checker is killed, the kernel kills the check's process group
+(`parent_death.py`).
 """
 
 import os
@@ -134,7 +134,7 @@ def _run(check: HealthCheck, results: int) -> str:
         output, theirs = os.pipe()
         undo.callback(os.close, output)
         os.set_blocking(output, False)
-        _redirect(theirs, 1, 2)  # until the next check, so the pipe never shows an end
+        _redirect(theirs, 1, 2)  # stays open until the next check, so the pipe never reports EOF
         command = launch(("/bin/sh", "-c", check.command), ignored=())
         try:
             text = _watch(command, output, results, boottime_s() + check.timeout_s)
@@ -211,7 +211,7 @@ def _simple_commands(line: str) -> list[list[str]]:
 
 
 def _searches_command_lines(words: list[str], *, has_ps: bool) -> bool:
-    """Return whether a command is `pgrep -f`, or a `grep` beside `ps`, and accepts a part of a line."""
+    """Return whether a command matches substrings of command lines: `pgrep -f`, or `ps` with `grep`."""
     flags = ""
     for word in words:
         if word.startswith("--"):

@@ -1,4 +1,4 @@
-"""The command of a run, and all processes that it has started, also in other groups and sessions."""
+"""Tracks and signals a command and all its descendants, including those in other groups and sessions."""
 
 import os
 import signal
@@ -38,7 +38,7 @@ class RunningCommand:
         self.was_asked_to_end = False
 
     def has_ended(self) -> bool:
-        """Say whether the command's first process has ended.
+        """Return whether the command's first process has ended.
 
         That process is left unreaped, so that the kernel gives its ID to no other process or group.
         """

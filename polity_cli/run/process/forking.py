@@ -1,4 +1,4 @@
-"""Forks the processes that serve a run: its watchdog and its checker."""
+"""Forks the helper processes of a run: the watchdog and the health checker."""
 
 import gc
 import os

@@ -1,7 +1,7 @@
-"""`polity run --no-new-privileges`: the command cannot start a process that polity is not allowed to kill.
+"""Implements `--no-new-privileges`, which stops a command from starting processes that polity cannot kill.
 
-sudo(8) starts processes of root, which only root can kill. They could keep running after the role was lost,
-while another node already runs its command.
+sudo(8) starts root processes, which only root can kill. They could keep running after the role was lost,
+while another node is already running the command.
 """
 
 import ctypes

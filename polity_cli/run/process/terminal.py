@@ -1,4 +1,4 @@
-"""Does for the command what a shell does for its jobs: continues them, and lends them the terminal."""
+"""Provides shell-style job control: resumes a stopped command, and gives it the terminal when needed."""
 
 import os
 import signal

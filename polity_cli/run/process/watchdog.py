@@ -1,4 +1,4 @@
-"""The watchdog of `polity run`: a process that starts the command, and stops it at a deadline.
+"""Implements the watchdog of `polity run`, a process that starts the command and stops it at a deadline.
 
 `polity run` (the runner) forks the watchdog (`watchdog_link.py`). They exchange lines through two pipes:
 
@@ -25,8 +25,8 @@ leaves behind may work on for `linger_s`, under the same deadline and the same o
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
-then gives the role back, unless some processes could not be killed. If the runner dies before `go`, the
-watchdog knows no term to give back, and just exits. If the watchdog itself is killed, the kernel kills the
+then releases the role, unless some processes could not be killed. If the runner dies before `go`, the
+watchdog knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the
 command's process group (`parent_death.py`).
 """
 
@@ -49,9 +49,9 @@ from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.signals import STOP_SIGNALS
 
 POLL_S = 0.05
-"""How often to look at processes whose end nothing announces: a twentieth of the shortest lease."""
+"""The polling interval for processes whose exit causes no event: a twentieth of the shortest lease."""
 _CHECK_STOPPED_S = 0.5
-"""Neither a stopped command nor the end of a suspend wakes the watchdog."""
+"""The maximum sleep, because a stopped command or a resume from suspend does not wake the watchdog."""
 _MOST_NAMED = 5
 """How many processes a message names at most."""
 _LAST_WORDS_S = 0.3
@@ -88,7 +88,7 @@ class WatchdogEvent(StrEnum):
 
 
 class Assignment(NamedTuple):
-    """The command that a watchdog supervises, and how to give its role back."""
+    """The command that a watchdog supervises, and how to release its role."""
 
     role: str
     argv: Sequence[str]
@@ -102,10 +102,10 @@ class Assignment(NamedTuple):
     stop_signal: int = signal.SIGTERM
     lock_name: str = ""
     linger_s: float = 0.0
-    """How long the processes that the command leaves behind may work on, as long as the role is held."""
+    """How long background processes may keep running after the command exits, while the role is held."""
 
     def give_back(self, term: str) -> list[str]:
-        """Return the command that gives the role back if the runner is dead."""
+        """Return the command line that releases the role if the runner has died."""
         return [*self.resign, "--term", term, "--", self.role]
 
 
@@ -133,7 +133,7 @@ def serve(duty: Assignment, orders: int, events: int, mask: Collection[int] = ()
 
 
 def _give_back(duty: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
-    """Become the program that gives the role back.
+    """Replace this process with the command that releases the role.
 
     It inherits the locks, so that no other run of the role starts on this node until it has finished.
     """
@@ -253,9 +253,9 @@ class _CommandWatchdog:
             command.reap_orphans()
 
     def _end(self, command: RunningCommand, *, names_rest: bool) -> None:
-        """Stop all processes of the command, because the role is given back next.
+        """Stop all processes of the command, because the role is about to be released.
 
-        With `names_rest`, they get a moment to end by themselves, and the runner hears of those that do not.
+        With `names_rest`, they first get a moment to exit, and those that remain are reported to the runner.
         """
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.

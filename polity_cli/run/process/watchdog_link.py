@@ -1,7 +1,7 @@
-"""Forks the watchdog of a run (`watchdog.py`), and keeps the runner's ends of the pipes to it.
+"""Forks the watchdog of a run (`watchdog.py`), and manages the pipes to it.
 
-A run forks its watchdog as soon as it has the lock of its role. So the watchdog gets ready while the run
-stands for the role, and learns the term with the order to start.
+The watchdog is forked as soon as the run has the local lock, so that it can initialise during the election.
+It receives the term together with the order to start.
 """
 
 import os
@@ -60,7 +60,7 @@ class WatchdogLink:
             os.waitpid(self.pid, 0)
 
     def _is_in_state(self, flags: int) -> bool:
-        """Say whether the watchdog is in one of the states that these flags of waitid(2) select."""
+        """Return whether the watchdog is in one of the states that these flags of waitid(2) select."""
         try:
             return os.waitid(os.P_PID, self.pid, flags | os.WNOHANG | os.WNOWAIT) is not None
         except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
@@ -96,7 +96,7 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
 
 
 def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
-    # The watchdog has no connection to the voters, so it starts a `polity` command to give the role back.
+    # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
     resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options]
     return watchdog.Assignment(
         role=job.role,

@@ -1,1 +1,1 @@
-"""Slots: the times of a cron line, and what became of their commands."""
+"""Implements slots: computes the scheduled times of a job, and tracks the result and retries of each."""

@@ -1,7 +1,7 @@
-"""The names of a slot's attempts. The voters know attempt k as the slot `SLOT+tryk`, and the first as SLOT.
+"""Encodes retries in slot names. Attempt k is recorded as `SLOT+tryk`, and the first attempt as `SLOT`.
 
-Each name sorts after the one before, and before the next slot (`consensus/slot.py`). So the voters, which use
-each slot once, allow each attempt once.
+Each name sorts after the previous attempt and before the next slot (`consensus/slot.py`). The voters allow
+each slot only once, so they also allow each attempt only once.
 """
 
 import re

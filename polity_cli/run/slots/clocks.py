@@ -1,4 +1,7 @@
-"""Refuses the slot of a clock that is far ahead. Slots only rise, so that slot would lock the job out."""
+"""Rejects a slot that was computed from a clock that is far ahead.
+
+Slots can only increase, so using such a slot would block the job until that time.
+"""
 
 from contextlib import suppress
 from datetime import timedelta
@@ -14,10 +17,10 @@ from polity_cli.wire.report import REPORT, NodeReport
 
 
 def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Unfit | None:
-    """Return the error for a slot whose time is far off by most of the voters' clocks that are known.
+    """Return an error if most of the responding voters' clocks put the slot far in the future.
 
-    If the clocks are a tie, the job may still take the slot that follows the `used` one. That costs one run
-    at worst, while a leap may cost a year.
+    In a tie, the job may still use the slot directly after `used`. At worst that loses one run, whereas a
+    larger jump could block the job for a year.
     """
     voters = {voter.node for voter in session.electorate().voters}
     earliest_at = time_of(job.plain_slot).timestamp() - MAY_TAKE_S
@@ -56,6 +59,6 @@ def _ask_clocks(
 
 
 def _follows(job: Job, used: str) -> bool:
-    """Say whether the job's line has no time between the `used` slot and the job's slot."""
+    """Return whether the job's line has no time between the `used` slot and the job's slot."""
     before = time_of(job.plain_slot) - timedelta(minutes=1)
     return not is_after(slot_of(job.line, before.astimezone(cron_zone())), used)

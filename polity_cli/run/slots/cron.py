@@ -1,8 +1,8 @@
-"""Finds the slot of a cron line: the latest time at which cron would have run it.
+"""Computes the current slot of a cron schedule: the latest time at which cron would have run it.
 
-A line is read as Debian's cron reads it, or as cronie does if only cronie accepts it. Its times are in the
-time zone of cron. The slot is written in UTC, because the end of summer time repeats an hour of local time.
-Nodes with the same line and the same time zone get the same slot, even if they start at different times.
+Schedules are parsed as Debian's cron does, or as cronie does if only cronie accepts them. They use cron's
+time zone. The slot is written in UTC, because an hour of local time repeats when daylight saving time ends.
+Nodes with the same schedule and time zone get the same slot, even if they start at different times.
 """
 
 import os
@@ -29,7 +29,7 @@ _UNTIL_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.
 _MINUTE = timedelta(minutes=1)
 _DAY = timedelta(days=1)
 _SEARCHED_YEARS = 50
-"""As in CronSim. A line may name only times that the clock skips."""
+"""The search limit, as in CronSim. A schedule might match only times that a clock change skips."""
 _ZONE_FILE = "/etc/localtime"
 _CRONIE = "/usr/sbin/crond"
 """Debian's daemon is /usr/sbin/cron."""
@@ -116,7 +116,7 @@ def times_of(line: str) -> str:
 
 
 def warnings_about(line: str, now: datetime | None = None) -> list[str]:
-    """Say where Debian's cron fires at other times than those of `line`, which must be valid."""
+    """Return warnings if Debian's cron would not run the valid schedule `line` at the expected times."""
     found = []
     days = line.split()[-1]
     if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
@@ -134,7 +134,10 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
 
 
 def _is_due_by_system_alone(line: str, now: datetime) -> bool:
-    """Say whether a start now fits only the system's zone. Cronie and timers do fire in other zones."""
+    """Return whether the job is due now only in the system's time zone.
+
+    This is checked because cronie and systemd timers do support other zones.
+    """
     by_system = time_of(slot_of(line, now.astimezone(_system_zone())))
     if now - by_system >= _JUST_NOW:
         return False

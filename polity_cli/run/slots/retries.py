@@ -1,16 +1,18 @@
-"""Follows a slot after this node's first try: to make further attempts, or to report that no node runs it.
+"""Monitors a slot after this node's first attempt, to retry it or to report that no node is running it.
 
-Each attempt is an ordinary run for a slot of its own (`attempts.py`), so the voters allow it once, and the
-hand-over keeps it apart from the attempt before. This module decides when the next attempt may be made.
+Each attempt is an ordinary run with its own slot name (`attempts.py`). The voters therefore allow it only
+once, and the handover prevents it from overlapping the previous attempt. This module decides when the next
+attempt may start:
 
-- The register says how many attempts were made. The log also shows uses that only a minority has accepted.
-- A retry needs proof of a failure: a quorum's log shows the next tenure, with a reason of failure. Only the
-  maker of a tenure sends a reason with it, so a reason may be missing but is never wrong. And a tenure has
-  one successor, so a failure excludes a recorded success for good.
-- A lease that is over proves nothing, because the holder may yet record a success. A recall settles that.
+- The number of attempts comes from the register. The log may also contain attempts that only a minority
+  accepted.
+- A retry requires proof of failure: a quorum's log must show the next tenure, with a reason that means
+  failure. Only the node that creates a tenure sends its reason, so a reason may be missing but is never
+  wrong. A tenure has only one successor, so a recorded failure permanently rules out a recorded success.
+- An expired lease proves nothing, because the holder may still record a success. A recall resolves this.
 
-If the attempts end without a success, the node of the last attempt reports. If that node is dead, the node
-that has recalled the role reports. In doubt, every node does.
+If no attempt succeeds, the node that made the last one reports the failure. If that node is dead, the node
+that recalled the role reports it. If in doubt, every node does.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -69,17 +71,23 @@ A drained node waits for MAY_TAKE_S, because its drain may have caused a hand-ov
 _ASK_S = 60.0
 """How often to ask a quorum although nothing seems to change, in case this node's voter has missed news."""
 _POLL_S = 1.0
-"""The shortest time between two polls without news: hooks bear one query a second."""
+"""The minimum polling interval. A voter that runs as a hook can handle about one query per second."""
 _VOTE_S = 0.2
-"""News may come with the first vote. A query that completed the vote itself would send no reason."""
+"""The delay after a notification, which may arrive with the first vote.
+
+An immediate query could complete the decision itself, and the reason would then be missing from the log.
+"""
 _AGENTS_HANDICAP_S = 3.0
 _HOOKS_HANDICAP_S = 15.0
-"""For each attempt of its own, a node lets the others go first for so long: thrice an ample election."""
+"""The extra delay per attempt made on this node, so that others go first.
+
+It is three times a slow election.
+"""
 _PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 
 
 def has_failed(run: SlotRun) -> bool:
-    """Say whether the log proves a failure that calls for another attempt."""
+    """Return whether the log proves a failure that calls for another attempt."""
     if run.fate is SlotOutcome.CUT_OFF:
         return ending_of(run.reason).calls_for_retry
     return bool(run.exit_code)
@@ -98,7 +106,7 @@ class SlotProgress(NamedTuple):
 
 
 def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotProgress:
-    """Find a slot's attempts in a log. If the role is at this slot, the first is the one that it has used."""
+    """Find a slot's attempts in a log. For the current slot, the first result matches the register."""
     log = [entry for entry in log if entry.term <= tenure.term]
     by_attempt: dict[int, SlotRun] = {}
     for run in slot_runs(log, tenure):
@@ -115,7 +123,7 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotP
 
 
 def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
-    """Say whether the log lacks a tenure between a run and the current `tenure`."""
+    """Return whether the log lacks a tenure between a run and the current `tenure`."""
     if run.fate is SlotOutcome.RUNNING and run.term != tenure.term:
         return True
     gaps = missing([entry_of(tenure, 0, is_chosen=True), *log])
@@ -130,9 +138,9 @@ def _patience_s(job: Job, conflict: PolityError) -> float:
 
 
 class Attempts:
-    """The attempts of one `polity run`. `is_silent` means that its user hears nothing of a conflict.
+    """Manages the attempts of one `polity run`. With `is_silent`, ordinary conflicts produce no output.
 
-    `progress` is what a quorum has said last, and `own` has the attempts that this process has started.
+    `progress` is the latest state from a quorum, and `own` contains the attempts that this process started.
     """
 
     def __init__(self, job: Job, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
@@ -148,7 +156,7 @@ class Attempts:
         self._ended_s: dict[int, float] = {}
         """For each attempt: when this process first saw that it had ended."""
         self._recalled = 0
-        """The attempt that this process has, or may have, cut off after its lease."""
+        """The attempt that this process recalled, or may have recalled, after its lease expired."""
 
     @property
     def own_latest(self) -> Ended | None:
@@ -171,7 +179,7 @@ class Attempts:
                 self._after_conflict(job, error)
             else:
                 if ended.unstarted:
-                    return ended  # the slot is free again, and the other nodes stand for it
+                    return ended  # the slot is free again, so other nodes can request it
                 self.own[job.attempt] = ended
                 must_end = ended.stopped_by or self._frontend.was_signalled
                 if not ended.has_failed or job.attempt > job.retries or must_end:
@@ -179,7 +187,10 @@ class Attempts:
             job = self._await_next()
 
     def _after_conflict(self, job: Job, error: PolityError) -> None:
-        """Return if the slot is in use and its attempts are to be followed. Otherwise raise the last word."""
+        """Return if another node is running the slot and it should be monitored.
+
+        Otherwise raise the final error.
+        """
         is_told = isinstance(error, LostElection) and error.is_gone
         if is_told or not (job.retries or self._is_silent) or self._frontend.stop.is_set():
             raise error
@@ -191,7 +202,7 @@ class Attempts:
             raise error
 
     def _await_use(self, job: Job, why: PolityError, patience_s: float) -> SlotTaken:
-        """Wait for another node to use the slot. Returns that refusal, or the news that none has started."""
+        """Wait for another node to use the slot. Return an error that says whether one did."""
         until_s = monotonic() + patience_s
         if patience_s > 0:
             self._frontend.report(f"{why}; waiting {patience_s:.0f} s for another node to start")
@@ -246,7 +257,7 @@ class Attempts:
                     return self._next_job()
                 has_news = self._sleep(min(pause_s, _ASK_S, self._left_s()))
                 if self._left_s() <= 0:
-                    has_news = True  # the last word needs a quorum's answer
+                    has_news = True  # the final result must be based on a quorum's reply
 
     def _next_job(self) -> Job:
         """Return the job for the next attempt, which waits through outages and for a role that is held."""
@@ -290,7 +301,8 @@ class Attempts:
         if why := self._why_over():
             raise self._last_word(latest, why, is_told=True)
         if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
-            # The node of the failure sees that at once too. Later, that node may be gone.
+            # If the failure is recent, the failed node reaches the same conclusion and reports it. Later,
+            # that node may be down.
             raise self._last_word(latest, "it is too late for another attempt", is_told=is_new)
         if is_new:
             self._frontend.report(f"{described(job.role, latest)}; retrying in {job.retry_delay_s:g} s")
@@ -298,7 +310,7 @@ class Attempts:
         return max(0.0, job.retry_delay_s + handicap_s - ended_ago_s)
 
     def _last_word(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
-        """Return the error after the last attempt. If `is_told`, only the node that knows best reports it."""
+        """Return the final error. With `is_told`, only the best-informed node reports it."""
         text = described(self._job.role, latest)
         if why:
             text += f"; {why}"
@@ -325,7 +337,7 @@ class Attempts:
             self._look(session)
 
     def _knows_all_about(self, tenure: Tenure) -> bool:
-        """Say whether another read of the log could add nothing to `progress`."""
+        """Return whether another read of the log could add nothing to `progress`."""
         known, runs = self.progress
         if tenure != known or not runs:
             return False
@@ -357,7 +369,7 @@ class Attempts:
         check_given_back(session, self._role, outcome)
 
     def _seems_running(self, session: Session) -> bool:
-        """Say whether this node's voter shows the latest attempt going on, which costs the others nothing."""
+        """Return whether the local voter shows the latest attempt as running. This sends no query."""
         tenure, runs = self.progress
         if not runs or runs[0].fate is not SlotOutcome.RUNNING or monotonic() >= self._asked_s + _ASK_S:
             return False
@@ -410,7 +422,7 @@ class Attempts:
         return min(-age_s(following), job.start_within_s - age_s(job.slot))
 
     def _why_over(self) -> str:
-        """Say why the slot can have no further attempt, by the register; "" if it can."""
+        """Return why the register rules out another attempt for the slot, or "" if it does not."""
         current = split_attempt(self.progress.tenure.slot)[0]
         return (
             ""

@@ -1,7 +1,7 @@
-"""The commands of a role's slots, from its log: when each command started, and how it ended.
+"""Reconstructs a job's history from its role's log: when each slot started, and what the result was.
 
-The reason with which a role is given back says how the command has ended. A node that dies gives nothing
-back, so the lease says whether the command of the current tenure can still run.
+The reason that is recorded when a role is released contains the command's result. A crashed node records
+nothing, so for the current tenure the lease shows whether the command can still be running.
 """
 
 from collections.abc import Callable, Sequence
@@ -82,7 +82,7 @@ class SlotRun(NamedTuple):
     ended_at: int | None = None
     exit_code: int | None = None
     reason: str = ""
-    """Why the command was cut off, or the slot was missed."""
+    """Why the command was interrupted, or the slot was missed."""
     user: SlotUser | None = None
     attempt: int = 1
 
@@ -93,7 +93,7 @@ class SlotRun(NamedTuple):
 
     @property
     def how_it_ended(self) -> str:
-        """The fate as the end of a sentence."""
+        """The outcome as a predicate, for example "is running"."""
         why = f": {self.reason}" if self.reason else ""
         match self.fate:
             case SlotOutcome.RUNNING:
@@ -114,7 +114,7 @@ class SlotRun(NamedTuple):
         if self.begun_at is None or self.ended_at is None:
             return ""
         seconds = max(0, self.ended_at - self.begun_at)
-        if ending_of(self.reason).cause is Cause.LEASE_OVER:  # a take-over may come a day after the node died
+        if ending_of(self.reason).cause is Cause.LEASE_OVER:  # a failover may come a day after the node died
             return f" after at most {seconds} s"
         return f" after {seconds} s"
 
@@ -143,7 +143,7 @@ class SlotRun(NamedTuple):
         return self._replace(fate=SlotOutcome.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
     def is_of_another(self, line: str) -> bool:
-        """Say whether the slot is known to have been used for a cron line with other times."""
+        """Return whether the slot is known to have been used for a cron line with other times."""
         return self.user is not None and bool(self.user.line) and not self.user.has_times_of(line)
 
     def data(self) -> dict[str, object]:
@@ -204,14 +204,14 @@ def read_log(
 def judged_by_lease(
     session: Session, role: str, current: Tenure, runs: Sequence[SlotRun], *, deadline: Deadline
 ) -> list[SlotRun]:
-    """Return these runs, with that of the `current` tenure cut off if its lease is over. Raises NoQuorum."""
+    """Return `runs`, with the current one marked as interrupted if its lease has expired. Raises NoQuorum."""
     if not runs or runs[0].fate is not SlotOutcome.RUNNING or runs[0].term != current.term:
         return list(runs)
     if own_voter.running_lease(session, role):
         return list(runs)  # this spares the other voters a query for each healthy command
     leases = session.leases(role, deadline=deadline)
-    # A run records its lease before it uses its slot, so a lease that no voter has is over. `lease_is_over`
-    # alone would miss a lease whose role and holder a change of the electorate has not handed on.
+    # A run records its lease before it uses its slot, so a lease that no voter has must have expired.
+    # `lease_is_over` alone would miss a lease that a voter change did not copy individually.
     has_no_running_lease = current.is_leased and not any(lease.left_s or lease.older_s for lease in leases)
     if not has_no_running_lease and not lease_is_over(current, leases):
         return list(runs)
@@ -252,7 +252,10 @@ def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | No
 
 
 def _unlogged(current: Tenure) -> SlotRun:
-    """Return the run of a role's latest slot, which its log lacks. A cron time stands in for the start."""
+    """Return the run of the latest slot when it is missing from the log.
+
+    The scheduled time is used as its start time.
+    """
     slot, attempt = split_attempt(current.slot)
     run = SlotRun(slot, SlotOutcome.UNKNOWN, begun_at=slot_time(slot), attempt=attempt)
     if current.is_vacant or current.slot == current.after_slot:
@@ -286,7 +289,7 @@ def too_old(job: Job) -> SlotTaken:
 
 
 def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
-    """Say why a slot that can no longer be used has no finished command; "" if it has one, or may get one."""
+    """Return why a past slot was not completed, or "" if it was or still may be."""
     run = _latest_for(runs, slot)
     if run is not None:
         return f"its command {run.how_it_ended}" if run.fate is SlotOutcome.CUT_OFF else ""
@@ -367,20 +370,20 @@ def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
 
 
 def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
-    """Return the news for a job whose slot is used, or None if its command has simply run on another node."""
+    """Return the error to report for a used slot, or None if the job simply ran on another node."""
     if not runs or is_after(job.slot, runs[0].slot):
         return None
     run = _latest_for(runs, job.slot)
     if run is None:
         return _lost(runs, job) or _overtaken(runs, job) or _long_past(job)
-    # With retries, an attempt that was cut off is not the last word.
+    # With retries, an interrupted attempt is not the final result.
     if not job.retries and (lost := _lost(runs, job)):
         return lost
     if _is_another_job(run, job, node):
         return _used_by_another(run, job)
     may_be_retried = job.retries and run.exit_code != 0
-    # A node that starts late on purpose finds that another node has run the command. A node that finds its
-    # own command of hours ago is started at times that --slot does not name.
+    # Finding another node's old run is normal for a deliberately late start. Finding this node's own run from
+    # hours ago means that cron starts the job at times that --slot does not include.
     if run.node == node and not may_be_retried:
         return _long_past(job)
     return None
@@ -395,7 +398,8 @@ def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
         for_library="to try again, hold the role without a slot",
     )
     if runs[0].slot != job.slot:
-        dashes = "" if job.role.startswith("-") else " --"  # such a name brings its own
+        # `shell_word` already adds "--" before such a name.
+        dashes = "" if job.role.startswith("-") else " --"
         hint = Hint(
             f"to run it anyway, omit the slot: `polity run {shell_word(job.role) + dashes} ...`",
             for_library="to run it anyway, hold the role without a slot",
@@ -438,7 +442,7 @@ def _long_past(job: Job) -> SlotTaken | None:
 
 
 def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
-    """Say whether another job has used the slot.
+    """Return whether another job has used the slot.
 
     The same line may give each node another command, as with `$(hostname)`. So where the times are the same,
     only the node that ran the command can tell. With the same crontab on all nodes, that node has both lines.

@@ -1,7 +1,7 @@
-"""Which job has used a slot. Two jobs that share a role also share its slots, and only the first one runs.
+"""Records which job used a slot. Two jobs that share a role also share its slots, so only the first runs.
 
-A run notes its cron line and a digest of its command at the end of the reason of its tenure, which voters of
-all versions store: `nightly [cron 0 3 * * *; command 5f1c]`. Runs of earlier versions note nothing.
+A run appends its schedule and a digest of its command to the reason of its tenure, which all voter versions
+store: `nightly [cron 0 3 * * *; command 5f1c]`. Older versions append nothing.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ class SlotUser(NamedTuple):
     command: str
 
     def has_times_of(self, line: str) -> bool:
-        """Say whether the two lines name the same times, however they are spelt."""
+        """Return whether the two lines name the same times, however they are spelt."""
         return _digest_of(self.line) == _digest_of(line)
 
     def __str__(self) -> str:

@@ -1,1 +1,1 @@
-"""The agent's asyncio server, which passes messages between processes and other agents."""
+"""Implements the agent's asyncio server, which relays messages between local processes and other agents."""

@@ -1,11 +1,10 @@
-"""Answers the messages of direct connections in a thread, so that a slow disk never blocks the event loop.
+"""Handles messages from direct connections in a thread, so that a slow disk never blocks the event loop.
 
-The messages that arrive during one commit are handled in the next transaction together. So the more messages
-there are, the fewer commits each of them costs. The thread is not a `Worker`, because it starts the
-next commit without waiting for the event loop.
+Messages that arrive during one commit share the next transaction, so the cost per message falls as the load
+rises. The thread is not a `Worker`, because it starts the next commit without waiting for the event loop.
 
-A question that has waited for longer than askers do is dropped. A vote never is: a slow voter that keeps up
-with the decisions saves later operations a round trip.
+A read request is dropped if its sender must have timed out. A vote is never dropped for its age, because a
+slow voter that stays up to date saves later operations a round trip.
 """
 
 import asyncio
@@ -28,7 +27,10 @@ _NEWS_DELAY_S = 0.01
 """Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
 
 _LINGER_S, _LONGEST_LINGER_S = 0.0007, 0.015
-"""After several messages at once more will follow. A pause lets them share a commit and a packet."""
+"""The batching delay per message, and its maximum.
+
+A burst usually continues, so a short wait lets more messages share a commit and a packet.
+"""
 _MAX_QUEUED_BYTES = 32 << 20
 
 _Reply = Callable[[bytes], object]
@@ -36,7 +38,7 @@ _QUESTIONS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegi
 
 
 def is_question(message: bytes) -> bool:
-    """Whether this is one of the frequent messages that are of no use once their asker has given up."""
+    """Return whether this is a common read request, which is useless once its sender has timed out."""
     return any(codec.is_kind(message, kind) for kind in _QUESTIONS)
 
 

@@ -1,4 +1,4 @@
-"""An agent's asyncio connections: numbered messages in both directions, and the handshake between agents.
+"""Implements the agent's asyncio connections: numbered messages, and the handshake between agents.
 
 The handshake has three steps. Certificate and token are those of the agent that listens (the server).
 

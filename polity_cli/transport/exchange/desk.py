@@ -1,6 +1,6 @@
-"""Answers the questions of `../questions.py` in an agent. Belongs to the event loop.
+"""Dispatches the requests of `../questions.py` to their handlers, in the agent's event loop.
 
-Beats come first: an iteration of the loop handles all beats that have arrived, but only one question.
+Heartbeats have priority: each loop iteration handles all pending heartbeats, but only one request.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from polity_cli.transport.questions import QUESTION, WITHIN_S, Body, Topic, deco
 from polity_cli.wire.frames import MAX_BYTES
 
 _MAX_QUEUED = 8
-"""Far below a connection's window, so that questions for a disk that hangs hold up no beat."""
+"""Well below a connection's window, so that requests stuck on a hung disk cannot block heartbeats."""
 
 
 class TopicDispatcher:

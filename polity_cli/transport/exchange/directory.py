@@ -99,7 +99,10 @@ class Directory:
         return ClusterView(me.addr, peers, frozenset(unlinked), non_voters, self._bound)
 
     def _non_voters(self, untagged: set[str]) -> frozenset[str]:
-        """A node still votes after its tag is removed, until the electorate changes."""
+        """Return the untagged nodes that do not vote.
+
+        A node votes until it is removed from the voter list.
+        """
         return frozenset(untagged and untagged.difference(self._enrolled() or ()))
 
     def status_of(self, node: bytes) -> bytes:

@@ -1,7 +1,8 @@
-"""Passes announcements to Serf at a rate that its gossip can carry.
+"""Rate-limits the announcements that are sent through Serf's gossip.
 
-Linked agents get each announcement directly. The gossip is for hooks, watchers and nodes without a link. They
-read a role themselves when they hear of it, so the latest announcement of each role is enough.
+Directly connected agents receive every announcement. Gossip is for hooks, watchers and nodes without a direct
+connection. They read the role themselves when notified, so only the latest announcement for each role is
+needed.
 """
 
 import asyncio

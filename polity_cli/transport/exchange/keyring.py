@@ -1,8 +1,8 @@
-"""Notices when Serf gives up an encryption key, which may shut out a node that knows the agent's token.
+"""Detects when a Serf encryption key is removed, which may exclude a node that knows the agent's token.
 
-Serf sends no event for that, and listing the keys is a query to all nodes. So the agent follows Serf's log,
-which has a line for each removal at any `log_level`. It lists the keys only on connecting, because Serf may
-have restarted with another key. A non-voter never lists them: it takes each restart for a change of the key.
+Serf has no event for this, and listing the keys queries all nodes. The agent therefore follows Serf's log,
+which has a line for each removal at any `log_level`. It lists the keys when it connects, because Serf may
+have restarted with a different key. A non-voter never lists them, and treats every restart as a key change.
 """
 
 import random

@@ -1,8 +1,7 @@
-"""Limits on the connections that an agent accepts, and on the memory that their buffers take.
+"""Limits the number of connections that an agent accepts, and the memory used by their buffers.
 
-A full port never refuses a new connection, because a peer that filled it would then lock everybody else
-out. It closes a connection of the origin that has the most instead. An origin is a host, or a user and a
-process.
+A full port never refuses new connections, because one peer could then lock everyone else out. Instead it
+closes a connection from the origin that has the most. An origin is a host, or a user and a process.
 """
 
 import asyncio
@@ -22,8 +21,11 @@ _CHECK_EVERY_BYTES = 2 << 20
 _MESSAGES_PER_ITERATION = 64
 """How many messages of one host or user an iteration of the event loop handles, on all connections."""
 _GUEST_MESSAGES_PER_S = 4000
-"""Enough for waiters that hand a role on without a pause. Less than a voter handles, so that a guest cannot
-fill the queues that all clients share."""
+"""The rate limit for unprivileged users.
+
+It is enough for continuous handovers, but below a voter's capacity, so that such a user cannot fill the
+shared queues.
+"""
 _EVICTED_SHARE = 1 / 16
 """How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192
@@ -87,9 +89,9 @@ class PortLimit:
 
     @contextmanager
     def admit(self, *origin: str, is_guest: bool = False) -> Iterator[PortClient]:
-        """Count the connection that the current task serves. The limit closes it by cancelling the task.
+        """Register the current task's connection. If it is evicted, the task is cancelled.
 
-        A guest is a user who has no power over the agent. A guest's messages are throttled.
+        A guest is a local user other than root and the agent's own. Messages from guests are throttled.
         """
         if len(self._tasks) >= self._max_clients:
             clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.use)

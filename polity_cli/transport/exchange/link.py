@@ -1,4 +1,4 @@
-"""The link to another agent: connects on demand, and matches each answer to its request."""
+"""Manages the link to another agent: connects on demand, and matches replies to requests."""
 
 import asyncio
 import ssl
@@ -21,7 +21,7 @@ from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.exchange.silence import ReplyTimer
 
 _LOST_AFTER_S = 2.0
-"""TCP has resent a lost packet several times by then."""
+"""Replies count as lost after this long, by when TCP has retransmitted several times."""
 _RETRY_S = 0.5
 """The back-off after a failed attempt to connect. An agent with a new token gets a new link at once."""
 _MAX_PENDING = 8192
@@ -56,7 +56,7 @@ class Link:
 
     @property
     def is_late(self) -> bool:
-        """Whether the peer has been silent for longer than its distance explains."""
+        """Whether the peer has been silent for longer than its round-trip time explains."""
         return self._silence.lasted_s > self._path.usual_s
 
     def fault(self) -> str:

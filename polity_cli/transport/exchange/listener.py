@@ -1,4 +1,4 @@
-"""An agent's listening sockets: TCP for other agents and HTTP, unix sockets for the processes of its node."""
+"""Opens the agent's listening sockets: TCP for other agents and HTTP, and unix sockets for local use."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Accepts the processes of an agent's own node, on the two sockets that `../access.py` describes."""
+"""Accepts connections from local processes, on the two sockets that `../access.py` describes."""
 
 import asyncio
 import hmac

@@ -1,7 +1,7 @@
-"""Tells a broken path from a slow peer, by what TCP knows.
+"""Distinguishes a broken network path from a slow peer, using TCP statistics.
 
-The peer's kernel acknowledges packets even while its agent gets no processor. So packets that stay
-unacknowledged, or have to be sent again, show a fault of the network or a dead machine.
+The peer's kernel acknowledges packets even when its agent gets no CPU time. Unacknowledged or retransmitted
+packets therefore indicate a network fault or a dead machine.
 """
 
 import socket
@@ -11,9 +11,13 @@ from time import monotonic
 from typing import NamedTuple
 
 MARGIN_S = 0.1
-"""A kernel may delay an acknowledgement by 40 ms, and a sound voter commits within this time."""
+"""Allows for a delayed acknowledgement (40 ms), and for a commit on a healthy voter."""
 _LOSSY_FOR_S = 10.0
-"""A lost answer shows only at the peer, which resends it. So a loss puts the next answers in doubt too."""
+"""How long a path stays suspect after packet loss.
+
+Lost replies are visible only to the peer, which retransmits them, so one observed loss makes the following
+replies suspect too.
+"""
 _LONGEST_ROUND_TRIP_S = 0.25
 """A longer measurement has probably included a lost packet."""
 _TCP_INFO = struct.Struct("BxB21xI16xI52xI40xII64xI")
@@ -55,7 +59,7 @@ def read_tcp_info(sock: socket.socket) -> TcpInfo | None:
 
 
 class Path:
-    """The way to one peer, as the latest connection to it shows it."""
+    """The health of the network path to one peer, based on the latest connection."""
 
     def __init__(self) -> None:
         self.usual_s = MARGIN_S
@@ -72,7 +76,7 @@ class Path:
         self._lost = 0
 
     def fault(self) -> str:
-        """Return what is wrong with the path, or "". A loss is dated by the first call after it."""
+        """Return what is wrong with the path, or "". A loss is timed from the first call that sees it."""
         if self._socket is None:
             return ""
         info = read_tcp_info(self._socket)

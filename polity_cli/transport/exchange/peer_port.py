@@ -1,4 +1,4 @@
-"""The TCP port at which an agent answers other agents."""
+"""Serves the TCP port on which an agent accepts connections from other agents."""
 
 import asyncio
 import hmac
@@ -86,7 +86,7 @@ class PeerPort:
             self._address = None
 
     async def follow(self, address: str, bound: str) -> bool:
-        """Listen as befits the addresses that Serf announces and binds. True means a new `endpoint`.
+        """Update the listener for Serf's advertised and bound addresses. Returns True for a new `endpoint`.
 
         After a failure the next call tries again: at a boot, an address may appear after the agent's start.
         """

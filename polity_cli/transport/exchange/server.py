@@ -1,4 +1,4 @@
-"""Direct connections between voters: agents pass messages to each other over TLS, not by Serf's gossip.
+"""Relays messages between agents over direct TLS connections instead of Serf's gossip.
 
     command, library ── unix socket ── agent of this node ──┬── TLS ── agent of another voter
                                                             └── TLS ── agent of another voter
@@ -78,7 +78,7 @@ _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
 _MAX_UNANSWERED = 32
-"""Questions leave half of a link's window to the beats."""
+"""The limit on pending status requests, which reserves half of a link's window for heartbeats."""
 _MAX_CALLS = 1024
 
 
@@ -135,7 +135,10 @@ class Exchange:
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._beat_links: dict[str, Link] = {}
-        """For beats and questions: a peer stops reading a link whose votes wait for its disk."""
+        """Separate links for heartbeats and status requests.
+
+        A peer stops reading the main link while votes are waiting for its disk.
+        """
         self._unlisted_s: dict[str, float] = {}
         """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
@@ -173,9 +176,10 @@ class Exchange:
         self.poll_soon()
 
     def replace_token(self, is_certain: bool = True) -> None:
-        """Shut out the nodes that can no longer read Serf's tags. May be called from any thread.
+        """Rotate the token, to exclude nodes that can no longer read Serf's tags. Thread-safe.
 
-        Unless it `is_certain` that a key is gone, the links stay: they carry a holder while its Serf rejoins.
+        Unless it `is_certain` that a key was removed, existing links are kept, because a holder depends on
+        them while its Serf agent rejoins.
         """
         self._is_removal_certain |= is_certain
         self._loop.call(self._key_removed.set)
@@ -222,7 +226,7 @@ class Exchange:
     async def _replace_tokens(
         self, port: PeerPort, local: LocalPort, shared: socket.socket, token: str
     ) -> None:
-        """Serve the shared socket of the present token, and replace both whenever Serf gives up a key."""
+        """Serve the shared socket for the current token, and replace both when a Serf key is removed."""
 
         async def serve(listener: socket.socket, token: str) -> None:
             with listener:
@@ -313,7 +317,10 @@ class Exchange:
         return "" if link is None else link.why_overdue()
 
     def _fault_aside(self, node: str) -> str:
-        """Return a fault even before it delays an answer: a holder knows best how long it can wait."""
+        """Return a heartbeat link's fault even before it delays a reply.
+
+        The holder decides how long to wait.
+        """
         link = self._beat_links.get(node)
         return "" if link is None else link.fault()
 
@@ -427,7 +434,7 @@ class Exchange:
     def _ask_aside(
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
-        """Send a beat or a question by the links on which nothing waits for a commit."""
+        """Send a heartbeat or a status request over the links that never wait for a commit."""
 
         def on_answer(node: str, answer: bytes | None) -> None:
             self._notices_aside.settle(process, node)
@@ -444,7 +451,8 @@ class Exchange:
             elif link.is_clogged:
                 forward(node, b"")
             elif link.unanswered >= _MAX_UNANSWERED and message.startswith(QUESTION):
-                # After None the process connects by itself, which would cost a slow peer a handshake.
+                # None would make the process connect directly, which would burden a slow peer with a
+                # handshake.
                 forward(node, b"" if link.is_late else None)
             else:
                 self._notices_aside.expect(process, node)

@@ -1,8 +1,8 @@
-"""Tells the processes of a node which answers are worth waiting for.
+"""Tells local processes which replies are still worth waiting for.
 
-A slow voter answers no sooner if it is asked again, or by Serf. Only the agent knows whether a voter is slow
-or out of reach (`path.py`). While a process waits, the agent therefore sends it notices: a heartbeat, and the
-name of each voter for which the process should try another way.
+Retrying or falling back to Serf does not make a slow voter reply sooner. Only the agent can tell a slow voter
+from an unreachable one (`path.py`). While a process waits, the agent therefore sends it notices: a heartbeat,
+and the name of each voter that the process should try to reach another way.
 """
 
 import asyncio
@@ -18,18 +18,25 @@ from polity_cli.transport.direct import HEARTBEAT_S
 T = TypeVar("T", bound=bytes | None)
 
 HUNG_S = 5.0
-"""A voter that answers nothing for this long is not merely slow. A proxy may acknowledge its packets, or a
-hook may answer in its place. It is also the time limit of a run's question."""
+"""A voter that sends no reply for this long is considered hung, even if TCP looks healthy.
+
+A proxy may be acknowledging the packets, and a hook may be able to reply instead. This equals a run's query
+timeout.
+"""
 _CHECK_EVERY_S = 0.02
 """A fifth of the margin of `path.py`, so a broken path is reported little later than it shows."""
 _QUICK_CHECKS = 12
-"""By then TCP has resent a lost packet, even on older kernels. Later checks come with the heartbeats."""
+"""The number of frequent checks.
+
+By then TCP has retransmitted a lost packet, even on older kernels, and later checks use the heartbeat
+interval.
+"""
 
 
 class ReplyTimer:
-    """Measures how long a voter is silent while it owes answers.
+    """Measures how long a voter has been silent while replies are outstanding.
 
-    Each answer ends the silence, so a voter that works through a long queue never hangs.
+    Each reply resets the timer, so a voter that is working through a long queue is not considered hung.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""TLS for the direct connections between agents.
+"""Sets up TLS for the direct connections between agents.
 
 An agent's certificate is self-signed and names no host. Other agents recognise it by its fingerprint.
 """

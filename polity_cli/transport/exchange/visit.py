@@ -1,4 +1,4 @@
-"""Lets a process ask other agents one question without its own agent, which may be dead."""
+"""Sends one request straight to other agents, for when the local agent is unavailable."""
 
 import asyncio
 from collections.abc import Mapping
