@@ -1,13 +1,15 @@
-"""`polity agent`: the long-running service of a node.
+"""Implements `polity agent`, the daemon that runs on each node.
 
-The agent answers the queries that the Serf agent receives, calls absent voters, keeps the electorate in line
-with the cluster, and runs what the configuration's tables [watch], [notify], [roles.NAME] and [http] ask for.
+The agent answers the queries that the Serf agent receives, reconnects to missing voters, and keeps the voter
+list in line with Serf membership. It also runs the features configured under [watch], [notify], [roles.NAME]
+and [http].
 
-Its voter keeps all state in the ledger, as the hook does. So an agent may run beside a hook, may be killed at
-any time, and survives any number of restarts of Serf. While the agent is down, its voter is merely silent.
+Like the hook, the agent keeps its voting state in the ledger. It can therefore run alongside a hook, be
+killed at any time, and survive any number of Serf restarts. While it is down, its voter simply does not
+respond.
 
-A reload replaces only the parts that the tables ask for, so voter, beats and connections go on. When the
-node's name changes, the agent stops in order and executes itself again, with the same process ID.
+A reload replaces only the configurable components, so voting, heartbeats and connections are not interrupted.
+If the node name changes, the agent shuts down cleanly and re-executes itself with the same process ID.
 """
 
 import os
@@ -86,7 +88,7 @@ _PART_ENDS_S = 10.0
 _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
-"""Long enough for a supervisor to restart a killed run, which then gives its role back itself."""
+"""Long enough for a service manager to restart a killed run, which then releases its role itself."""
 _MEMBER_EVENTS = ("member-join", "member-update", "member-failed", "member-leave")
 
 
@@ -201,7 +203,7 @@ class Agent:
             self._stopping.set()
 
     def _reload(self) -> str:
-        """Put the configuration into force. Returns why the agent could not go on voting with it, or ""."""
+        """Apply the current configuration. Returns the reason if it was rejected, or ""."""
         with self._reloading:
             began_at = time.time()
             try:
@@ -495,7 +497,7 @@ class Agent:
             logger.warning("%s", change.error)
 
     def _give_back_orphans(self, node: str) -> None:
-        """Give back the roles of runs that were killed."""
+        """Release the roles of runs that were killed."""
         delay_s = min(self._settings.reconcile.tend_every_s or _ORPHAN_DELAY_S, _ORPHAN_DELAY_S)
         orphans = AbandonedRoles(self._settings, node, delay_s)
         failures = 0

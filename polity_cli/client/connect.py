@@ -1,4 +1,4 @@
-"""Opens what a client reaches outside of its process: Serf, this node's agent, and this node's ledger."""
+"""Opens a client's external resources: the Serf agent, the local `polity agent`, and the local ledger."""
 
 import os
 from collections.abc import Callable, Collection, Iterator
@@ -40,7 +40,7 @@ def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfCl
 
 
 def check_reload(old: Settings, new: Settings, process: str, limit_s: float = SERF_LIMIT_S) -> None:
-    """Raise a PolityError if new settings would move a `process` to another voter, or cannot reach Serf."""
+    """Raise PolityError if the new settings change the voter identity, or cannot reach Serf."""
     for key in ("state_dir", "namespace"):
         if getattr(old, key) != getattr(new, key):
             raise BadConfiguration(
@@ -64,7 +64,7 @@ def is_agent_up(settings: Settings, node: str) -> bool:
 
 
 class OwnLedger:
-    """Keeps this node's ledger open. The voter may create the file later, and a person may replace it."""
+    """Keeps the local ledger open. The voter may create the file later, and an operator may replace it."""
 
     def __init__(self, path: str, node: str, busy_timeout_s: float) -> None:
         self._path = path
@@ -104,7 +104,7 @@ class OwnLedger:
 
 
 class Dialer:
-    """Gives a client its connections, its clock and its chance. A simulator has a dialer of its own."""
+    """Supplies a client's connections, clock and randomness. The simulators replace it."""
 
     clock: Callable[[], float] = staticmethod(monotonic)
     has_reports = True
@@ -113,11 +113,11 @@ class Dialer:
         return SystemRandomness()
 
     def start_thread(self, name: str, work: Callable[[], object]) -> None:
-        """Raises RuntimeError if no thread can be started."""
+        """Run `work` in a new thread. Raises RuntimeError if the thread cannot be started."""
         start_thread(name, work)
 
     def in_background(self, name: str, work: Callable[[], object]) -> None:
-        """Do work that may also stay undone, as it does if no thread can be started."""
+        """Run optional work in a new thread, or skip it if no thread can be started."""
         with suppress(RuntimeError):
             start_thread(name, work)
 

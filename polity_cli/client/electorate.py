@@ -1,4 +1,4 @@
-"""Asks who the voters are, and which of them answer."""
+"""Fetches the voter list, and checks which voters are responding."""
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
@@ -44,7 +44,10 @@ def answering_voters(
 
 
 def _identify(session: Session, node: str, deadline: Deadline) -> Page | None:
-    """Return a page without a record. A non-voter answers no roll call, but only a message that names it."""
+    """Identify a non-voter, and return an empty page for it.
+
+    Non-voters ignore roll calls, but reply to a message that is addressed to them.
+    """
     session.voters.start()
     query = AskEnd(session.voters.rng.id(), node, session.namespace)
     for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= QUICK_ASKS):
@@ -80,7 +83,7 @@ def fetch_electorate(session: Session, deadline: Deadline) -> None:
 
 
 def is_voter(session: Session) -> bool:
-    """Whether this node is enrolled or has the voters' tag, as far as it knows without a query."""
+    """Return whether this node is on the voter list or has the voter tag, without sending a query."""
     record = session.records.stored()
     if record is not None and any(e.node == session.node for e in record.voters):
         return True
@@ -88,7 +91,7 @@ def is_voter(session: Session) -> bool:
 
 
 def gossip_epoch(session: Session, electorate: Electorate) -> None:
-    """Tell the non-voters that there is a new record, by a message that changes nothing in any version."""
+    """Notify non-voters of a new voter list, with a message that has no side effects in any version."""
     read = Read(bytes(ID_BYTES), electorate.polity, electorate.epoch, ELECTORATE)
     with suppress(SerfError):  # the next announcement tells them too
         session.serf.event(session.namespace, codec.encode(read))

@@ -1,21 +1,21 @@
-"""The steps of a run, in the order that keeps two commands of a role apart.
+"""Implements the lifecycle of a run. The order of its steps guarantees that two holders never overlap.
 
-1. Lock the role on this node, so that the node runs one command per role at a time.
-2. Win the role in a new term, which belongs to this run alone, or take it over (`candidacy.py`). Give
-   it back if a quorum then shows that the node is drained.
-3. Wait until the earlier command, on this or another node, has ended (`handover.py`).
+1. Lock the role locally, so that this node runs only one command per role at a time.
+2. Win the role in a new term that belongs to this run alone, or take it over (`candidacy.py`). Release it
+   again if a quorum then reports that the node is drained.
+3. Wait until the previous command, on this or another node, has stopped (`handover.py`).
 4. Record a lease, and have a quorum confirm the role (`held_role.py`).
 5. Start the work, and stop it if a quorum no longer confirms the role (`holder.py`).
-6. Give the role back.
+6. Release the role.
 
-A run that loses the role before step 5 starts over. A job that may wait also retries after a lost election or
-a missing quorum, when it is next in the role's queue (`waiter.py`). If the role has several seats,
-each attempt takes these steps for one seat, which is an ordinary role (`client/seats.py`).
+A run that loses the role before step 5 starts over. With `--wait`, it also retries after a lost election or a
+loss of quorum, once it is next in the queue (`waiter.py`). If the role has several seats, each attempt goes
+through these steps for one seat, which is an ordinary role (`client/seats.py`).
 
-Whenever this process may hold the role, the run file (`run_locks.py`) names the role. So an agent or
-the next run can give the role back if this process is killed.
+Whenever this process might hold the role, the role is recorded in the run file (`run_locks.py`). This lets
+`polity agent` or the next run release it if the process is killed.
 
-This module knows neither terminal nor signals: those belong to the `Frontend` and to the `RunWork`.
+Terminals and signals are handled by `Frontend` and `RunWork`, not here.
 """
 
 from collections import Counter
@@ -82,18 +82,19 @@ from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import Phase
 
 _POLL_S = 0.02
-"""Nothing announces the end of an earlier run, and most end at once."""
+"""The polling interval for an earlier run, which sends no notification and usually exits quickly."""
 _LONGEST_POLL_S = 1.0
-"""Hooks bear one query a second."""
+"""A voter that runs as a hook can handle about one query per second."""
 _SHORTAGES = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
 
 class Run:
-    """One run of a job. `load_settings` renews the settings of `client` for each attempt (`reload.py`).
+    """One run of a job, from the election to the release.
 
-    `held` is the role once it is won. `has_started` says whether the work has begun, and `given_back`
-    whether it has given the role back. A `reporter` of the caller's outlasts the run.
+    `load_settings` refreshes the client's settings before each attempt (`reload.py`). `held` is set once the
+    role is won, `has_started` once the work has started, and `given_back` once the role is released. A
+    `reporter` passed by the caller is not closed with the run.
     """
 
     def __init__(
@@ -113,7 +114,7 @@ class Run:
         self.has_started = False
         self.given_back = False
         self.is_nested: Callable[[], bool] = lambda: False
-        """Whether this run is a step of another block of this process, which may still work."""
+        """Returns whether this run is nested in another block of this process that is still valid."""
         self._role = job.role
         """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
         self._work = work
@@ -128,7 +129,7 @@ class Run:
         self._owns_reporter = reporter is None
         self._drain = DrainWatch()
         self._is_cleared = False
-        """Whether a quorum has said, since the role was won, that no drain and no pause is in the way."""
+        """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
         self._ended_up_to: Counter[str] = Counter()
         """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
@@ -145,7 +146,7 @@ class Run:
         return self._waiter.why if self.held is None else None
 
     def execute(self) -> Ended:
-        """Take all steps. Raises PolityError."""
+        """Acquire the role, run the work, and release the role. Raises PolityError."""
         try:
             held = self.acquire()
         except BaseException:
@@ -154,7 +155,7 @@ class Run:
         return self.work_under(held)
 
     def work_under(self, held: HeldRole) -> Ended:
-        """Run the work, and give the role back. An earlier program of this process may have won it."""
+        """Run the work, and release the role. The role may have been won before this process called exec."""
         self.held = held
         self.lock = held.lock
         self.has_started = True
@@ -189,7 +190,7 @@ class Run:
             self._waiter.close()
 
     def release(self, held: HeldRole, ended: Ended) -> None:
-        """Give the role back, or keep it if the job asks for that."""
+        """Release the role, unless the job has --keep."""
         if ended.has_cut_children:
             self._reporter.describe(children_ended_in=self.job.slot)
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
@@ -214,17 +215,18 @@ class Run:
         )
 
     def abandon(self) -> None:
-        """Undo `acquire`, however far it has come, in a process that lives on without the work."""
+        """Undo a partial or complete `acquire`, in a process that continues without running the work."""
         self._give_back_unused()
         if self.held is not None or self.lock is None or self.lock.read() is None:
             return
-        # An election is in doubt. Unless the run was stopped, the voters are silent, and its node retries.
+        # An election has an unknown outcome. Unless the run was stopped, the voters are unreachable, so try
+        # only briefly. The agent or the hook retries later.
         limit_s = QUERY_TIMEOUT_S if self._stop.is_set() else ANSWER_S
         with suppress(PolityError), self._client.session(limit_s=limit_s) as session:
             left_over.clear(session, self.lock, Deadline(limit_s))
 
     def close(self) -> None:
-        """Unlock the role, in a process that lives on after the work."""
+        """Release the local lock, in a process that keeps running after the work."""
         self._close_lock()
         self._stop_reporting()
 
@@ -273,7 +275,7 @@ class Run:
             return self._confirm(session, held)
 
     def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
-        """Wait briefly at this node's gate: other runs take the role over if its first lease is late."""
+        """Queue at the local gate, but only briefly: other runs take over if the first lease is late."""
         bounds = self.job.bounds
         wait_s = min(bounds.spare_s, first_lease_s(bounds) / 3)
         return held.admitted(session, self.job.query_timeout_s, wait_s)
@@ -295,14 +297,14 @@ class Run:
         return isinstance(error, HolderInDoubt) or self._waiter.may_try_next_seat(error)
 
     def _is_final(self, error: PolityError) -> bool:
-        """Return whether no wait can cure this error."""
+        """Return whether this error is permanent, so that waiting cannot help."""
         if isinstance(error, FoundingRefused):  # the missing voters may still come
             return False
-        # cron sends its mail only when the job exits. A run that has reached Serf before outlasts a change of
-        # the token, as does any standby, because each attempt reads the settings again.
+        # A cron job must exit, because cron sends its mail only then. Standbys, and runs that have reached
+        # Serf before, survive a token change, because each attempt reloads the settings.
         if isinstance(error, SerfAuthError | SerfProtocolError):
             return bool(self.job.slot) and not self.job.is_block and not self.node
-        # A standby outlasts a full disk, or freeing the disk would not bring it back.
+        # A standby must survive a full disk, so that it is available again once space is freed.
         is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
         if is_disk_full and is_service(self.job) and self.why_waiting:
             return False
@@ -310,7 +312,7 @@ class Run:
 
     @property
     def _is_out_of_time(self) -> bool:
-        """Whether a block may wait no longer. A command that has won waits for earlier ones in any case."""
+        """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
         return self.job.is_block and not (self.job.wait and self._waiter.has_time)
 
     def _stand_back(self, error: PolityError) -> None:
@@ -321,7 +323,7 @@ class Run:
         self._waiter.after_failure(error, tenure, has_role=self.held is not None)
 
     def _sign_off(self) -> None:
-        """Tell the voters that this run waits no longer: give up its place, or its note of being unfit."""
+        """Tell the voters that this run has stopped waiting: remove its queue entry or `unfit` note."""
         self._waiter.give_up()
         if self._unfit.is_noted:
             with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
@@ -330,7 +332,7 @@ class Run:
     # Before step 1: the seat
 
     def _choose_seat(self, session: Session, settings: Settings) -> bool:
-        """Continue with the seat to stand for now. Returns False if there is none."""
+        """Select the seat to request now. Returns False if there is none."""
         self.job = self.job._replace(role=self._role, seat=1)
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
@@ -347,7 +349,7 @@ class Run:
                 self._check_no_shutdown(ask_systemd=self.why_waiting is not None)
         except NotFit as error:
             self._leave_as_unfit(session, error)
-            # An unfit run never stands, so no election tells it that it waits for a used slot.
+            # An ineligible run holds no election, so it would never find out that its slot has been used.
             if self.job.slot and self.job.wait and (used := self._slot_refusal(session)):
                 raise used from None
             raise
@@ -364,7 +366,8 @@ class Run:
 
     def _check_node(self, session: Session, policy: FailoverPolicy | None) -> None:
         """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
-        check_fit(policy, session.node, self._stop)  # first, so that a drained node shows if it is well
+        # First, so that a drained node still reports whether it is healthy.
+        check_fit(policy, session.node, self._stop)
         deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
         self._work.check_fit(session, self.job)
@@ -374,7 +377,7 @@ class Run:
         check_no_shutdown(self.job, self.node, self._reporter, self._client, ask_systemd=ask_systemd)
 
     def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
-        """Raise Drained, unless this run is a step of work that the drain waits for (`nesting.py`)."""
+        """Raise Drained, unless this run is nested in work that the drain is waiting for (`nesting.py`)."""
         if not is_service(self.job) and (self.is_nested() or is_inside_run(session, deadline)):
             return
         self._drain.check(session, self._role, deadline, must_ask=must_ask)
@@ -398,7 +401,7 @@ class Run:
         return None
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
-        """Continue with the name under which the voters know the role, and return that name."""
+        """Switch to the spelling of the role that the voters have stored, and return it."""
         role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
         self.job = self.job._replace(role=role)
         return role
@@ -410,7 +413,7 @@ class Run:
         role = self.job.role
         address = own_address(session)
         has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
-        # An agent also holds the lock while it gives back the role of a killed run, for this long at most.
+        # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
         passes_frozen = self._may_pass_frozen_block(session, settings)
         if self._is_out_of_time and not passes_frozen and not self.job.slot and has_other_run():
@@ -444,7 +447,7 @@ class Run:
         return self.lock
 
     def _may_pass_frozen_block(self, session: Session, settings: Settings) -> bool:
-        """Return whether a block on this node has the lock, although other nodes no longer wait for it."""
+        """Return whether the local lock belongs to a block whose lease has expired."""
         if not (self.job.is_block and self.job.takes_over):
             return False
         term = term_of_block(
@@ -459,14 +462,14 @@ class Run:
         return term > 0 and is_outlived(session, self.job.role, term, deadline)
 
     def _locked_out(self, session: Session) -> PolityError:
-        """Return the error of a run that does not get the lock. A job learns what has become of its slot."""
+        """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
         if self.job.slot and (error := not_run(session, self.job)):
             return error
         return run_under_way(self.job.role, session.node)
 
     def _unlock(self) -> None:
         """Leave the lock to other runs on this node, unless this run has the role."""
-        self._work.dismiss()  # it shares the lock, and would take memory for as long as this run stands by
+        self._work.dismiss()  # the watchdog shares the lock, and would use memory for the whole wait
         if self.held is None and self.lock is not None:
             self._close_lock()
             self.lock = None
@@ -498,7 +501,8 @@ class Run:
 
     def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
         """Record a tenure that this run has won: in `held`, the report, the run file and the role's use."""
-        self._resolve_name(session, holder=session.node)  # of two stored forms, the election chooses one
+        # If the name is stored in two Unicode forms, the election has chosen one.
+        self._resolve_name(session, holder=session.node)
         self.held = HeldRole(
             self.job,
             self._client,
@@ -512,28 +516,29 @@ class Run:
         self._earlier_until_s = 0.0
         self._is_cleared = False
         self.given_back = False
-        # Write after setting `held`: if the disk is full, `execute` then gives the role back.
+        # Write after setting `held`, so that `execute` releases the role if the disk is full.
         lock.write(self.job.role, tenure.term)
         if note := session.note_on_case(self.job.role, tenure):
             self._frontend.log().warning("%s", note)
         self._waiter.leave_queue(session)
-        # Only the winner records, and in less time than other runs wait for its first lease.
+        # Only the winner records the role's use. It must finish before other runs give up on its first lease.
         record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
         return self.held
 
     def _give_back_if_barred(self, session: Session, held: HeldRole) -> None:
-        """Give the role back, and raise the error, if the node is drained or the role is paused.
+        """Release the role and raise an error if the node is drained or the role is paused.
 
-        This comes after the win, so that a drain or a pause either sees this run, or is seen by it. And it
-        comes before the hand-over: a drain that begins during a long one must not cost the role its
-        successor.
+        The check follows the win, so that either the drain or pause sees this run, or this run sees it. It
+        precedes the handover, so that a drain that starts during a long handover does not leave the role
+        without a successor.
         """
         deadline = Deadline(self.job.query_timeout_s)
         try:
             self._check_undrained(session, deadline, must_ask=True)
             self._check_unpaused(session, deadline)
         except (Drained, Paused) as error:
-            # Only the log of slots needs NOT_STARTED. For a service, it would count as a failure.
+            # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a
+            # failure.
             reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
             self._give_back(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
             self.held = None
@@ -542,7 +547,7 @@ class Run:
         self._is_cleared = True
 
     def _check_unpaused(self, session: Session, deadline: Deadline) -> None:
-        """Raise Paused if a pause holds the first seat. The winner of that seat knows that none does."""
+        """Raise Paused if seat 1 is paused. A run that has won seat 1 does not need to check."""
         if self.job.seat == 1:
             return
         first = session.tenure_of(self._role, deadline=deadline)
@@ -646,14 +651,18 @@ class Run:
         leave_term(held.lock, self.job.role, self.node, current)
         return None
 
-    # Step 6: giving the role back
+    # Step 6: releasing the role
 
     def _keeps_role(self, ended: Ended) -> bool:
-        """Return whether --keep applies: only to a command that has run, and was healthy and in its role."""
+        """Return whether --keep applies: the command ran, stayed healthy, and did not lose the role."""
         return self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
 
     def _code_to_record(self, ended: Ended) -> int | None:
-        """Return the exit code for the vacancy. A lock neither finishes a service nor makes up for a job."""
+        """Return the exit code to store with the vacancy.
+
+        A plain lock stores none, so that it cannot make a service look finished or a failed job look
+        successful.
+        """
         use = use_of(self.job)
         if use is None or use.kind is Kind.LOCK:
             return None
@@ -666,7 +675,7 @@ class Run:
     def _give_back(
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
     ) -> None:
-        """Give the role back. A failure is only reported, because this node's voter retries."""
+        """Release the role. Errors are only reported, because the agent or the hook retries."""
         work = "has stopped" if released else ("may still be running, here or on another node")
         logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:

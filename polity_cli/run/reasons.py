@@ -1,7 +1,8 @@
-"""The reasons that a role's log shows for the end of a run: how to write them, and how to read them.
+"""Formats and parses the reasons that a role's log records when a run ends.
 
-Ledgers keep these texts, and nodes of other versions read them, so a text must never change. Earlier versions
-know `ended_with` and NOT_STARTED. They show any other reason as it is, as the cause of a cut-off.
+These texts are stored in ledgers and parsed by other versions of polity, so they must never change. Older
+versions understand `ended_with` and NOT_STARTED. They display any other reason verbatim, as the cause of an
+interruption.
 """
 
 import re
@@ -21,29 +22,29 @@ LEFT_HELD = "left held by an earlier run"
 WHY_LEFT_HELD = (
     "the holder could not reach a quorum of voters, polity was killed there, or the machine went down"
 )
-"""What people are told in place of LEFT_HELD. No ledger keeps this text."""
+"""The explanation that is shown to users for LEFT_HELD. It is not stored in ledgers."""
 RUN_STARTS = "a run starts on the holder"
 """A run has found that its node holds the role, and has started a new term."""
 FORMER_RUN_STARTS = "polity run begins a term of its own"
 """What earlier versions write for RUN_STARTS."""
 DRAINED = "the node was drained"
 STILL_HERE = "still here: "
-"""Starts the note of a standby that sees a member of its tie, and cannot end it."""
+"""The prefix of a standby's note that a resource of the service is running locally and cannot be stopped."""
 CLOSED = "its program has stopped it"
-"""A block that is a service has been left without an error."""
+"""A Python block with `service=True` has exited without an error."""
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
 """Only for a service, whose server has put itself into the background."""
 WATCHDOG_KILLED = "the watchdog of its command was killed"
 LOCK_LOST = "its work lock is lost: "
 
-# Why a supervisor has stopped healthy members.
+# Why a supervisor stopped a healthy service.
 SHUTDOWN = "stopped for a shutdown or reboot"
 QUORUM_SHUTDOWN = f"{SHUTDOWN} of too many voters"
 BY_PERSON = "stopped by `systemctl stop`"
 CHANGED = "stopped for a changed line of `polity service add`"
 REMOVED = "ended by `polity service remove`"
 
-# Why a work lock was given back. The role may have moved on before the stop, so only this log can tell.
+# Why a work lock was released. The role may have moved before the stop, so only the lock's log has this.
 WORK_GONE = "the work is gone"
 UNBLOCKED = "unblocked on "
 WORK_KILLED = "the work did not stop in time, and was killed"
@@ -63,9 +64,10 @@ def stopped(number: int, code: int) -> str:
 
 
 def stopped_at_shutdown(code: int) -> str:
-    """Like `stopped`. The cause is part of the signal's word, so that earlier versions still read the code.
+    """Return the reason for a run that a system shutdown stopped.
 
-    They take SHUTDOWN for a success, and would not repeat a job that was cut off.
+    The cause is appended to the signal name, so that older versions can still parse the exit code. They treat
+    SHUTDOWN as a success, and would not retry the interrupted job.
     """
     return f"stopped by SIGTERM_at_shutdown (exit code {code})"
 
@@ -84,7 +86,7 @@ def drained(why: str) -> str:
 
 
 def lease_over(holder: str | None) -> str:
-    """Return the reason of a take-over. Unlike the others, it stands in the tenure of the next holder."""
+    """Return the reason for a failover. Unlike the others, it is stored with the next holder's tenure."""
     return f"the lease of {holder} was over"
 
 
@@ -95,11 +97,11 @@ class Cause(Enum):
     """The command ended by itself."""
     TIMED_OUT = "timed_out"
     STOPPED = "stopped"
-    """A signal, a shutdown or a person has asked for the stop."""
+    """The stop was requested by a signal, a shutdown or an operator."""
     UNHEALTHY = "unhealthy"
     DETACHED = "detached"
     KILLED = "killed"
-    """The run has not given its role back itself."""
+    """The run did not release its role itself."""
     NOT_STARTED = "not_started"
     LEASE_OVER = "lease_over"
     """Another run has taken the role over."""
@@ -144,23 +146,23 @@ _MEANINGS = {
     Cause.DRAINED: _CauseEffects.RETRY | _CauseEffects.WITHDRAWN,
     Cause.OTHER: _CauseEffects.WITHDRAWN,
 }
-"""The one answer to "did the run fail?". It does not apply to a command that has ended with 0."""
+"""The single source of truth for whether a run failed. It does not apply if the exit status was 0."""
 
 
 class Ending(NamedTuple):
-    """What a reason says. `code` is the command's exit code after ENDED, TIMED_OUT and STOPPED."""
+    """A parsed reason. `code` is the command's exit status for ENDED, TIMED_OUT and STOPPED."""
 
     cause: Cause
     code: int | None = None
 
     @property
     def is_complete(self) -> bool:
-        """Whether `code` is the result of a job. A job that was stopped is cut off, unless it succeeded."""
+        """Whether `code` is the job's result. A stopped job counts as interrupted, unless it succeeded."""
         return self.cause in (Cause.ENDED, Cause.TIMED_OUT) or self.code == 0
 
     @property
     def is_failure(self) -> bool:
-        """Whether the work has failed on its node, as opposed to being stopped or cut off."""
+        """Whether the work failed on its node, as opposed to being stopped or interrupted."""
         return self._means(_CauseEffects.FAILURE)
 
     @property
@@ -170,12 +172,12 @@ class Ending(NamedTuple):
 
     @property
     def is_lost_lease(self) -> bool:
-        """Whether the work has stopped because its node and a quorum did not hear each other."""
+        """Whether the work stopped because its node lost contact with a quorum."""
         return self._means(_CauseEffects.LOST_LEASE)
 
     @property
     def calls_for_retry(self) -> bool:
-        """Whether this proves that a job has not done its work. A person's recall proves nothing."""
+        """Whether this proves that a job did not complete. A manual recall proves nothing."""
         return self._means(_CauseEffects.RETRY)
 
     @property
@@ -185,7 +187,7 @@ class Ending(NamedTuple):
 
     @property
     def may_be_outage(self) -> bool:
-        """Whether the node may have been cut off or down. After a power cut, its runs count as killed."""
+        """Whether the node may have been partitioned or down. After a power loss, runs count as killed."""
         return self._means(_CauseEffects.OUTAGE)
 
     @property
@@ -205,7 +207,7 @@ _PATTERNS = {
     Cause.DETACHED: DETACHED,
     Cause.KILLED: f"{KILLED}|{LEFT_HELD}",
     Cause.NOT_STARTED: NOT_STARTED,
-    # A long name of a node cuts the end off, and a job's note may follow. `polity slots` says "is over".
+    # A long node name truncates the text, and a job's note may follow. `polity slots` uses "is over".
     Cause.LEASE_OVER: r"the lease of .*(?: was over| is over|\.\.\.).*",
     Cause.UNCONFIRMED: f"{UNCONFIRMED}.*",
     Cause.LOCK_LOST: f"{LOCK_LOST}.*",
@@ -216,7 +218,7 @@ _PATTERNS = {
 
 
 def ending_of(reason: str) -> Ending:
-    """Return what a reason of the log says. No other code may tell from that text whether a run failed."""
+    """Parse a reason from the log. No other code may use that text to decide whether a run failed."""
     if reason.startswith((SHUTDOWN, BY_PERSON, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():

@@ -1,7 +1,7 @@
-"""Tells this node's agent what a service or a job does, for the node's report (`reports/board.py`).
+"""Reports the state of a service or job to the local `polity agent` (`reports/board.py`).
 
-The agent answers whether the node is unfit, and tells a supervisor its log level. The run works without an
-agent, and its work never waits for this connection.
+The agent replies with whether the node is `unfit`, and with the log level for a supervisor. A run also works
+without an agent, and its work never waits for this connection.
 """
 
 import threading
@@ -26,15 +26,15 @@ from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, Sh
 from polity_cli.wire.ties import Findings
 
 _RECONNECT_S = 3.0
-"""A restarted agent should soon know its runs."""
+"""The initial reconnect delay. It is short, so that a restarted agent quickly learns what is running."""
 _WITHOUT_AGENT_S = 60.0
 """The longest pause between two searches for an agent. On a node with a hook, each one costs Serf a call."""
 
 
 class Reporter:
-    """Keeps the report of one service or job, and sends each change. It does nothing for a lock.
+    """Maintains the report of one service or job, and sends each change. Plain locks are not reported.
 
-    Any thread may call its methods. Only a tie has `members` and a `fence`.
+    This class is thread-safe. `members` and `fence` apply only to managed services.
     """
 
     def __init__(self, client: Client, job: Job, members: tuple[str, ...] = (), fence: str = "") -> None:
@@ -46,7 +46,7 @@ class Reporter:
         self._since_s = monotonic()
         """When the current phase began."""
         self._was_steady = False
-        """Whether the latest start has succeeded, so that a failure is no failed start."""
+        """Whether the latest start succeeded, so that a later failure does not count as a failed start."""
         self._is_unfit = False
         self._has_thread = False
         self._unconfirmed_term = 0
@@ -64,7 +64,7 @@ class Reporter:
 
     @property
     def is_unfit(self) -> bool:
-        """Whether the agent knows something that speaks against a start on this node."""
+        """Whether the agent knows of a problem that may prevent a start on this node."""
         with self._lock:
             self._poll_link()
             return self._is_unfit
@@ -90,9 +90,9 @@ class Reporter:
                 self._has_thread = True
 
     def tell(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
-        """Say what a service does now. `seat` and `term` stay until the next ones are given.
+        """Report the current phase of a service.
 
-        With a `term`, the phase begins anew.
+        `seat` and `term` keep their previous values if omitted. Passing a `term` restarts the phase's timer.
         """
         if phase == self._work.phase and why == self._work.why and not term:
             return  # a holder calls this at each renewal
@@ -124,20 +124,23 @@ class Reporter:
 
     @property
     def descriptor(self) -> int | None:
-        """The connection to the agent. The report lists this run for as long as any process has that."""
+        """The descriptor of the agent connection.
+
+        The run stays in the report while any process has it open.
+        """
         link = self._link
         if link is None or not link.is_open:
             return None
         return link.fileno()
 
     def on_findings(self, findings: Findings) -> None:
-        """Say what the inspection of a tie has found."""
+        """Report the results of inspecting a managed service."""
         with self._lock:
             self._work = findings.added_to(self._work)
             self._send()
 
     def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:
-        """Say that the work has ended. `failure` is empty unless the work itself has failed."""
+        """Report that the work has stopped. `failure` is empty unless the work itself failed."""
         self.tell(Phase.STOPPING)
         if self._work.kind == Kind.SERVICE and failure and not self._was_steady:
             self.on_failed_start(failure)
@@ -147,9 +150,9 @@ class Reporter:
                 self._send()
 
     def on_lost_quorum(self, term: int) -> None:
-        """Say that the work of this term was stopped for lack of a quorum, which no voter could log.
+        """Report that this term's work was stopped by a loss of quorum, which no voter could log.
 
-        The time of the first call for a term counts.
+        Only the first call for each term is recorded.
         """
         if term == self._unconfirmed_term:
             return
@@ -161,12 +164,12 @@ class Reporter:
         self.describe(kills=(str(int(time())),))
 
     def judge_start(self, *, is_excused: bool) -> None:
-        """Say whether the coming end counts as a failed start, where the phases do not tell."""
+        """Override whether the next stop counts as a failed start, for cases that the phases do not cover."""
         with self._lock:
             self._was_steady = is_excused
 
     def on_failed_start(self, why: str) -> None:
-        """Say why the work has not started. A service then counts as unfit on this node."""
+        """Report why the work did not start. For a service, this marks the node as `unfit`."""
         with self._lock:
             self._work = self._work._replace(failure=why)
             self._is_unfit = self._work.kind == Kind.SERVICE
@@ -180,13 +183,13 @@ class Reporter:
 
     def close_inherited(self) -> None:
         """Close a child's copy of the connection after a fork. The parent's connection stays."""
-        self._lock = threading.Lock()  # its owner may be a thread that the child lacks
+        self._lock = threading.Lock()  # it may be held by a thread that does not exist in the child
         self._closed.set()
         if self._link is not None:
             self._link.close()
 
     def _stay_connected(self) -> None:
-        """Hear the agent's replies, and connect again after its restart, until `close`."""
+        """Read the agent's replies, and reconnect when it restarts, until `close` is called."""
         searches = 1
         while not self._closed.wait(backoff_s(searches, _RECONNECT_S, _WITHOUT_AGENT_S)):
             self._reconnect()

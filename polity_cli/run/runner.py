@@ -40,18 +40,20 @@ UNHEALTHY = 123
 """The exit code of a run whose command has failed its health checks."""
 _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
-"""How often the runner reaps unrelated orphans, if it may adopt any, or retries to start the confirmer."""
+"""How often to reap unrelated orphans, and to retry starting the confirmer."""
 _ANSWERED = b"\0"
 """Signal numbers arrive through the same pipe, and no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
 """How late the command may end before the runner kills it in place of the watchdog."""
 _WATCHDOG_LATE_SHARE = 0.05
-"""The same as a share of the lease. The shortest leases have only a tenth to spare if the clocks differ."""
+"""The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
 _OBEYS_S = 5.0
-"""Servers reload at HUP, and Java lists its threads at QUIT. So these signals count as requests to stop only
-if the command ends this soon."""
+"""HUP and QUIT count as stop requests only if the command exits within this time.
+
+Servers reload on HUP, and Java dumps its threads on QUIT.
+"""
 _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 """These signals are passed on to the command."""
 

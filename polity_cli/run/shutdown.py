@@ -14,7 +14,7 @@ from polity_cli.wire.report import ShutdownNotice
 
 SHUTDOWN_HINT = "it becomes a standby again after the shutdown"
 _ASK_S = 1.0
-"""The role is given back only after systemd's answer, which usually takes milliseconds."""
+"""The timeout for querying systemd, which delays the release of the role. It usually takes milliseconds."""
 
 
 def with_stop_cause(ended: Ended) -> Ended:

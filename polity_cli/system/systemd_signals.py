@@ -1,8 +1,8 @@
-"""Hears systemd announce its changes, through one connection and one thread for the whole process.
+"""Receives systemd's change signals, using one connection and one thread per process.
 
-A server may lack a D-Bus daemon, so this uses the socket that `systemctl` uses for root. There systemd sends
-each signal of org.freedesktop.systemd1(5) to each peer, unasked. Most are long and about other units, so this
-picks out a few bytes, where a library would decode them whole.
+A server may have no D-Bus daemon, so this uses the private socket that `systemctl` uses as root. On that
+socket systemd sends every org.freedesktop.systemd1(5) signal to every peer without a subscription. Most are
+long and concern other units, so this module extracts a few bytes instead of decoding them with a library.
 """
 
 import os
