@@ -118,7 +118,9 @@ def test_the_reboots_halt_at_a_sick_node_and_leave_an_operators_drain(site: Site
     db1.install(BROKEN, "[Unit]\nConditionPathExists=/nowhere\n")
     db1.install(CHECK, SICK_AFTER, mode=0o755)
     db1.do("systemctl start --no-block reboot-in-turn")
-    wait_until_said(site, f"for web: no run waits for the role; {CHECK} exited with status 1: no disk", db1)
+    wait_until_said(
+        site, f"for web: no standby process is running; {CHECK} exited with status 1: no disk", db1
+    )
     assert db1.run("systemctl start reboot-in-turn").returncode
     assert "is not finished" in db1.log()
     assert drained(db2) == {"db1": "rolling-reboot"}

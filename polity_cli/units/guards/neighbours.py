@@ -144,7 +144,7 @@ def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Adv
                     f"{unit} is on the {layer.kind.title} {layer.name}, which stays active when the role "
                     "moves",
                     f'if the nodes share it, list {member} before the mount. See "LVM and LUKS" in '
-                    f"{manual_page('guides/services.md')}",
+                    f"{manual_page('reference/storage.md')}",
                 )
 
 
