@@ -267,7 +267,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "role": (*_ROLE, _HOLDER_STATUS),
     "seat": (Key("seat", "count", "the seat's number, from 1"), *_ROLE[:3]),
-    "abandoned role": _ROLE,
+    "given up": _ROLE,
     "tenure": (
         Key("term", "count", _TERM),
         _HOLDER,
@@ -307,7 +307,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
     ),
-    "listed voter": (
+    "enrolled": (
         Key("node", "text"),
         Key("voter", "text"),
     ),
@@ -336,7 +336,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("may_fail", "count", "how many voters may fail while all others answer"),
         Key("answer", "count", "how many voters answered just now"),
     ),
-    "stored role": (
+    "remembered": (
         _ROLE_NAME,
         _HOLDER,
         Key("term", "count"),
@@ -563,8 +563,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("epoch", "count", "the version of the voter list"),
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
-        Key("voters", "[listed voter]"),
-        Key("roles", "[stored role]"),
+        Key("voters", "[enrolled]"),
+        Key("roles", "[remembered]"),
         Key("ledger", "text"),
         Key("old_polity", "text?", "the previous cluster ID; null with `--show`"),
         Key("kept", "text?", "the path of the saved ledger; null with `--show`"),
@@ -636,7 +636,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
-        Key("voters", "[listed voter]"),
+        Key("voters", "[enrolled]"),
         _more("rule", "text"),
         _HINT,
         _SECONDS,
@@ -661,7 +661,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         Key("node", "text"),
         Key("polity", "text?", "the ID of the cluster that the node leaves"),
-        Key("roles", "[abandoned role]"),
+        Key("roles", "[given up]"),
         Key("ledger", "text?", "the copy of the ledger"),
         Key("list", "text?", "the file that lists the roles"),
         _more("same", "[text]", "the reachable nodes of that cluster"),
