@@ -1,4 +1,4 @@
-"""Entry point of the command `polity`. Each command returns its exit code, and `main` exits with it."""
+"""Provides the entry point of `polity`. Each command returns an exit code, and `main` exits with it."""
 
 import gc
 import os

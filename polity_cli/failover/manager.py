@@ -1,16 +1,16 @@
-"""Takes this node's configured roles over from nodes that are gone. `failover/policy.py` decides when.
+"""Takes over this node's configured roles when their holders are gone. `failover/policy.py` decides when.
 
-The manager polls the local Serf agent four times a second for the status of the holders' nodes. Serf's member
-events would come later, because the agent batches them for a second or more. The manager reads the tenures
-from this node's own ledger, at once after a change, and now and then from a quorum, in case the ledger has
-missed a change.
+The manager polls the local Serf agent four times a second for the status of the holders. Member events would
+be slower, because Serf batches them for a second or more. It reads each role's holder and term from the local
+ledger immediately after a change, and occasionally from a quorum in case the ledger missed one.
 
-A table that has only keys for runs makes no candidate for a job or a service: no run may wait on this node.
-If this node got such a role before any run had recorded what it is for, the manager gives the role back.
+If a [roles.NAME] table has only keys that `polity run` also uses, it does not make this node a candidate for
+a job or a service, because there may be no process here to run it. If the manager acquired such a role before
+it was recorded as a job or a service, it releases the role.
 
-The manager runs one operation at a time and observes every role again before the next one. Observations are
-kept in memory only, so a restarted manager waits for the whole delay again, which is safe. Time is measured
-with a clock that runs on while the machine is suspended, so that earlier observations count as old.
+The manager runs one operation at a time, and observes every role again before the next. Observations are kept
+only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
+while the machine is suspended, so observations from before a suspend count as old.
 """
 
 import logging
@@ -44,21 +44,21 @@ from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import ANSWER_S
 
 _POLL_S = 0.25
-"""Adds little to the seconds that Serf needs to declare a node failed."""
+"""The polling interval, which is small compared with the seconds that Serf needs to detect a failure."""
 _CHECK_POLL_S = 0.05
-"""While `only_if` runs, a take-over waits for it."""
+"""The polling interval while `only_if` is running. It is short because a failover is waiting."""
 _OPERATION_S = 4.0
-"""Shorter than `MAX_BLIND_S`, so that an operation does not restart the timers of other roles."""
+"""An operation's time limit. It is below `MAX_BLIND_S`, so that other roles' timers do not restart."""
 _HOOKS_OPERATION_S = 10.0
-"""The first answer may wait behind the questions of the other candidates. A new try would wait longer."""
+"""The time limit with hooks, where a query may queue behind other candidates. A retry would queue again."""
 _SOON_S = 3.0
-"""Longer than `ANSWER_S`, so that a query never delays an action."""
+"""A routine query is skipped if an action is due within this time, which exceeds `ANSWER_S`."""
 _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
 _SYNC_S = 30.0
 """A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
 _USE_S = 5.0
-"""No news tell the manager that a run has recorded the use of a role, and the run waits meanwhile."""
+"""How often to check whether a held role has become a job or a service. No event announces that."""
 _ELECTED = "succession"
 
 
@@ -209,7 +209,7 @@ class FailoverManager:
         return True
 
     def _give_back_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
-        """Give back a job's or a service's role that the manager has taken. An operator's choice stays."""
+        """Release a job's or service's role if the manager, and not an operator, put it on this node."""
         if not self._uses[role].needs_runs:
             return
         name, deadline = own_voter.name_of(session, role), Deadline(_OPERATION_S)
@@ -346,7 +346,7 @@ class FailoverManager:
             )
 
     def _give_back_if_drained(self, session: Session, role: str, won: Tenure) -> None:
-        """Ask after the win too, so that a drain either sees this tenure, or is seen."""
+        """Check for a drain after winning, so that the drain either sees this win or is seen here."""
         with suppress(NoQuorum):
             if is_drained(session, session.node, _deadline(session)):
                 outcome = session.recall(
@@ -419,7 +419,7 @@ def _deadline(session: Session) -> Deadline:
 
 
 def _minding_backlog(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
-    """All candidates ask within seconds, and their repeats would keep slow hooks behind for good."""
+    """Limit retransmissions, because all candidates query at once and would overload slow hooks."""
     return admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
 
 

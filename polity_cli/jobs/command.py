@@ -1,4 +1,4 @@
-"""The work of a job's run: a supervised command whose output is saved, and which may follow a service."""
+"""Runs one attempt of a job as a supervised command, saves its output, and follows its --with service."""
 
 from collections.abc import Callable
 from functools import partial

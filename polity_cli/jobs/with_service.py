@@ -1,7 +1,7 @@
-"""Keeps a job of `--with` on the node where its service is up.
+"""Keeps a `--with` job on the node where its service is up.
 
-Each node asks its own agent, whose report says what the service does there. That decides only which node
-stands for the job. As for any job, the voters allow each attempt once.
+Each node asks its own `polity agent` for the state of the service. That only decides which node requests the
+job's role. As with any job, the voters allow each attempt only once.
 """
 
 import os

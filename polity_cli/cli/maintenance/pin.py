@@ -1,4 +1,4 @@
-"""`polity pin ROLE...`."""
+"""Implements `polity pin`, which turns off failover for a service."""
 
 from collections.abc import Mapping
 

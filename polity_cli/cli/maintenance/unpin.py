@@ -1,4 +1,4 @@
-"""`polity unpin ROLE...`."""
+"""Implements `polity unpin`, which turns failover back on for a service."""
 
 import click
 

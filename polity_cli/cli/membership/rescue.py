@@ -70,7 +70,7 @@ def rescue(
     2. Wait until all leases have expired, by default one minute after the quorum was lost. On the other
     survivors, stop any pinned service with `systemctl restart polity-service@NAME`.
 
-    3. On the chosen node, run this command with --i-know-that-decisions-may-be-lost. Add --also for each role
+    3. Run this command with --i-know-that-decisions-may-be-lost on the chosen node. Add --also for each role
     that only another survivor showed.
 
     4. Run `polity dissolve --yes` on every other node that has a ledger, and then `polity voters sync` on the

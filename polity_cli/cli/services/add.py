@@ -1,4 +1,4 @@
-"""`polity service add`."""
+"""Implements `polity service add`, which adds or changes a managed service on this node."""
 
 import os
 import sys
@@ -146,7 +146,7 @@ def _carry_out(
     dry_run: bool,
     verbose: bool,
 ) -> Answer:
-    """Tie the members, or show what that would do. Raises PolityError."""
+    """Add the service, or show what that would do. Raises PolityError."""
     invocation.interruption.end_at_once()
     inspection.check_systemd(as_root=not dry_run)
     state_dir = invocation.settings.state_dir
@@ -249,7 +249,7 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
 def _checked_session(
     invocation: Invocation, tie: ManagedService, definition: Definition, *, is_optional: bool
 ) -> Session | None:
-    """Ask the other nodes about this line. A dry run also works without them, and then gets None."""
+    """Check the definition against the other nodes. Returns None if a dry run cannot reach them."""
     try:
         session = invocation.connect()
         timeout_s = invocation.options.timeout
