@@ -8,6 +8,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.library_words import reworded
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -56,3 +57,8 @@ class Frontend:
             self.log().warning("%s", message)
         else:
             self.log().info("%s", message)
+
+
+def not_started() -> PolityError:
+    """Return the error of a run that was interrupted before its command started."""
+    return PolityError("interrupted; nothing was started")

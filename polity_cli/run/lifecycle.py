@@ -54,21 +54,21 @@ from polity_cli.errors import (
     Unfit,
 )
 from polity_cli.run import left_over, reasons
-from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term, run_under_way
-from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import Wait, is_outlived, wait_for_runs
+from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
+from polity_cli.run.frontend import Frontend, not_started
+from polity_cli.run.handover import Wait, wait_for_runs
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.only_if import CheckFailed, check_fit
-from polity_cli.run.queue import own_address
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
-from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
+from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import check_no_shutdown
 from polity_cli.run.slots.clocks import future_slot
-from polity_cli.run.slots.runs import is_too_old, not_run, refusal, too_old
+from polity_cli.run.slots.runs import is_too_old, refusal, too_old
 from polity_cli.run.spread import priority_of
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
@@ -76,7 +76,6 @@ from polity_cli.run.use import is_service, record_if_locked_out, record_use, use
 from polity_cli.run.waiter import Waiter
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
-from polity_cli.system.forks import no_fork
 from polity_cli.system.log import logger
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import Phase
@@ -108,7 +107,6 @@ class Run:
     ) -> None:
         self.job = job
         self.node = ""
-        self.lock: RunLock | None = None
         self.held: HeldRole | None = None
         self.uses_hooks = False
         self.has_started = False
@@ -124,6 +122,7 @@ class Run:
         self._stop = frontend.stop
         self._candidacy = Candidacy(frontend)
         self._waiter = Waiter(job, client, frontend)
+        self.local_lock = LocalLock(frontend, self._waiter)
         self._unfit = UnfitStandby(frontend)
         self._reporter = reporter or Reporter(client, job)
         self._owns_reporter = reporter is None
@@ -134,6 +133,11 @@ class Run:
         """For each seat: no command of this node runs in this term or in an earlier term."""
         self._earlier_until_s = 0.0
         """When all commands of earlier terms must have ended, by `boottime_s`; 0 while that is unknown."""
+
+    @property
+    def lock(self) -> RunLock | None:
+        """The node-local lock on the role, once this run has acquired it."""
+        return self.local_lock.current
 
     @property
     def is_free(self) -> bool:
@@ -157,7 +161,7 @@ class Run:
     def work_under(self, held: HeldRole) -> Ended:
         """Run the work, and release the role. The role may have been won before this process called exec."""
         self.held = held
-        self.lock = held.lock
+        self.local_lock.current = held.lock
         self.has_started = True
         ended = self._work.run(held)
         self.release(self.held, ended)  # pinned work may have continued in a later tenure
@@ -227,7 +231,7 @@ class Run:
 
     def close(self) -> None:
         """Release the local lock, in a process that keeps running after the work."""
-        self._close_lock()
+        self.local_lock.close()
         self._stop_reporting()
 
     def close_inherited(self) -> None:
@@ -252,7 +256,8 @@ class Run:
             if not self._choose_seat(session, settings):
                 return None
             self._work.check_may_stand(session, self.job)
-            lock = self._lock(session, settings)
+            lock = self.local_lock.acquire(session, self.job, settings)
+            self._work.prepare(self.job, session.node, lock)
             with self._waiter.admitted(session, Caller.CANDIDATE):
                 held = self._win(session, lock)
                 if held is None:
@@ -286,7 +291,7 @@ class Run:
         if self._stop.is_set() or self._is_final(error):
             return False
         has_role = self.held is not None
-        if has_role and self._is_out_of_time:
+        if has_role and self._waiter.is_out_of_time:
             return False
         if self.job.wait:
             return has_role or self._waiter.has_time
@@ -310,17 +315,19 @@ class Run:
             return False
         return isinstance(error, BadInput | Unfit | SlotTaken)
 
-    @property
-    def _is_out_of_time(self) -> bool:
-        """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
-        return self.job.is_block and not (self.job.wait and self._waiter.has_time)
-
     def _stand_back(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
         self._unlock()
         tenure = self._candidacy.lost_in
         self._candidacy.lost_in = None
         self._waiter.after_failure(error, tenure, has_role=self.held is not None)
+
+    def _unlock(self) -> None:
+        """Leave the lock to other runs on this node, unless this run has the role."""
+        self._work.dismiss()  # the watchdog shares the lock, and would use memory for the whole wait
+        if self.held is None and self.lock is not None:
+            self.local_lock.close()
+            self.local_lock.current = None
 
     def _sign_off(self) -> None:
         """Tell the voters that this run has stopped waiting: remove its queue entry or `unfit` note."""
@@ -405,79 +412,6 @@ class Run:
         role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
         self.job = self.job._replace(role=role)
         return role
-
-    # Step 1: the lock on this node
-
-    def _lock(self, session: Session, settings: Settings) -> RunLock:
-        """Lock the role on this node. Raises Busy if another run has the lock."""
-        role = self.job.role
-        address = own_address(session)
-        has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
-        # The agent also holds the lock, for at most this long, while it releases a killed run's role.
-        deadline = Deadline(QUERY_TIMEOUT_S)
-        passes_frozen = self._may_pass_frozen_block(session, settings)
-        if self._is_out_of_time and not passes_frozen and not self.job.slot and has_other_run():
-            raise run_under_way(role, session.node)
-        while (lock := self._try_lock(session, settings, address, passes_frozen=passes_frozen)) is None:
-            if self._stop.is_set():
-                raise not_started()
-            # The other run may be another job that is about to use this job's slot, which must be reported.
-            is_patient = bool(self.job.slot) and not self._is_out_of_time
-            if not deadline.left_s() or (not is_patient and has_other_run()):
-                raise self._locked_out(session)
-            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
-            self._stop.wait(_POLL_S)
-        self._work.prepare(self.job, session.node, lock)
-        return lock
-
-    def _try_lock(
-        self, session: Session, settings: Settings, address: str, *, passes_frozen: bool
-    ) -> RunLock | None:
-        with no_fork():  # a child must find the lock in `self.lock`, to close its copy
-            self.lock = lock_run(
-                settings.state_dir,
-                settings.namespace,
-                session.node,
-                self.job.role,
-                agent=address,
-                is_block=self.job.is_block,
-                lender=session.lender(),
-                passes_frozen=passes_frozen,
-            )
-        return self.lock
-
-    def _may_pass_frozen_block(self, session: Session, settings: Settings) -> bool:
-        """Return whether the local lock belongs to a block whose lease has expired."""
-        if not (self.job.is_block and self.job.takes_over):
-            return False
-        term = term_of_block(
-            settings.state_dir,
-            settings.namespace,
-            session.node,
-            self.job.role,
-            agent=own_address(session),
-            lender=session.lender(),
-        )
-        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
-        return term > 0 and is_outlived(session, self.job.role, term, deadline)
-
-    def _locked_out(self, session: Session) -> PolityError:
-        """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
-        if self.job.slot and (error := not_run(session, self.job)):
-            return error
-        return run_under_way(self.job.role, session.node)
-
-    def _unlock(self) -> None:
-        """Leave the lock to other runs on this node, unless this run has the role."""
-        self._work.dismiss()  # the watchdog shares the lock, and would use memory for the whole wait
-        if self.held is None and self.lock is not None:
-            self._close_lock()
-            self.lock = None
-
-    def _close_lock(self) -> None:
-        if self.lock is not None:
-            with no_fork():
-                self.lock.close()
 
     # Step 2: the win
 
@@ -578,7 +512,7 @@ class Run:
             with self._as_holder(session, held):
                 if not self._is_earlier_running(session, held):
                     return polls > 0
-            if self._is_out_of_time:
+            if self._waiter.is_out_of_time:
                 raise Busy(
                     f"the previous holder of {held.job.role} may still be running",
                     hint=f"try again in {ceil(self._earlier_until_s - boottime_s())} s, or wait longer",
@@ -607,7 +541,7 @@ class Run:
             self._ended_up_to[role] = term  # this term's command has not started yet
             return False
         where = f" on {wait.node}" if wait.node else ""
-        self._waiter.report_once(
+        self._waiter.messages.report_once(
             f"{self.node} holds {role} (term {term}); the command starts once the previous one{where} has "
             f"stopped, in {ceil(left_s)} s at most",
             topic=term,
@@ -712,8 +646,3 @@ def _why_free(tenure: Tenure, wait: Wait) -> str:
     if wait.left_s:
         return "the previous holder's lease has expired"
     return "a quorum reports no lease that is still in use"
-
-
-def not_started() -> PolityError:
-    """Return the error of a run that was interrupted before its command started."""
-    return PolityError("interrupted; nothing was started")

@@ -18,7 +18,6 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
 from polity_cli.client.seats import all_held, note_on_quorum, seats_to_stand_for
 from polity_cli.client.session import Session
-from polity_cli.config.fitness import cause_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import (
@@ -31,24 +30,19 @@ from polity_cli.errors import (
     OutcomeUnknown,
     Paused,
     PolityError,
-    SerfAuthError,
-    SerfProtocolError,
-    SerfUntrusted,
-    SlotTaken,
 )
 from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.only_if import CheckFailed
 from polity_cli.run.queue import OwnPlace
+from polity_cli.run.quorum_backoff import QuorumBackoff
 from polity_cli.run.relapse import pause_before
 from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, POLL_S, Seats, SeatState
-from polity_cli.run.slots.runs import SHARED_ROLE_HINT
-from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
+from polity_cli.run.slots.waiting_slot import WaitingSlot
 from polity_cli.run.spread import StandbyBalancer
 from polity_cli.run.use import is_service, record_if_locked_out
-from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.run.wait_messages import WaitMessages
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 
 _ASK_QUORUM_S = 5.0
@@ -68,15 +62,6 @@ releases its lock quickly.
 """
 _LAST_TRY_S = 3.0
 """The minimum time for a final operation after the wait has timed out. It is enough even with hooks."""
-_LONGEST_PAUSE_S = 60.0
-"""The maximum delay between attempts without a quorum. It is long because queries pile up at hooks."""
-_AGENTS_PAUSE_S = 15.0
-"""The same on a node with an agent, where no questions pile up."""
-_NODES_PER_PAUSE = 10
-"""If the queue is unknown, every node may have a competing run.
-
-The maximum delay is then multiplied by the number of nodes divided by this.
-"""
 _REFUSALS = LostElection | Busy
 """A seat is taken."""
 _SILENCES = NoQuorum | OutcomeUnknown
@@ -90,6 +75,9 @@ class Waiter:
         self._job = job
         self._client = client
         self._frontend = frontend
+        self.messages = WaitMessages(frontend)
+        self._backoff = QuorumBackoff(_ASK_QUORUM_S)
+        self._slot = WaitingSlot(client)
         self._limit_s = monotonic() + job.wait_for_s
         self._jitter = random.uniform(0.5, 1.0)
         """Keeps runs that were started together from asking together."""
@@ -102,7 +90,6 @@ class Waiter:
         self._heir: StandbyBalancer | None = None
         """Set only while a single-seat service is queued. Other runs are never reordered."""
         self._follower: Follower | None = None
-        self._slot_lock: SlotLock | None = None
         self._why: PolityError | None = None
         """Why this run does not have the role; None before its first attempt."""
         self._asked_s = -inf
@@ -113,16 +100,8 @@ class Waiter:
         """`sleep` ignores notifications until this time."""
         self._poll_at_s = -inf
         """`sleep` waits for notifications until this time."""
-        self._failed_s = -inf
-        """During a back-off: the time of the last failure to reach a quorum."""
-        self._failures = 0
-        """How often in a row no quorum has answered."""
-        self._reachable: tuple[frozenset[str], bool] | None = None
-        """While backing off: the voters that Serf shows alive, and whether this node has an agent."""
         self._recorded_term = 0
         """The latest term for which `record_if_locked_out` has succeeded."""
-        self._last_topic: object = None
-        self._notes: set[str] = set()
 
     @property
     def is_following(self) -> bool:
@@ -145,6 +124,11 @@ class Waiter:
     def has_time(self) -> bool:
         """False once the job has waited as long as it may."""
         return monotonic() < self._limit_s
+
+    @property
+    def is_out_of_time(self) -> bool:
+        """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
+        return self._job.is_block and not (self._job.wait and self.has_time)
 
     def may_try_next_seat(self, why: PolityError) -> bool:
         """Return whether this error refuses only one of several seats."""
@@ -175,7 +159,7 @@ class Waiter:
         `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
         has waited as long as it may.
         """
-        if self._seats is not None and self._seat and not self._failures:
+        if self._seats is not None and self._seat and not self._backoff.failures:
             self._seats.note_quorum(session.answer_s)
         self._seat = 0
         self._node = session.node
@@ -185,7 +169,10 @@ class Waiter:
             self._seats = Seats(session, job)
             self._job = job
         self._follow_priority(session, self._seats, priority)
-        if self._backs_off(session, self._seats):
+        check_at_s = self._backoff.next_check_s(session, self._job, self._seats, self._jitter)
+        if check_at_s is not None:
+            self._check_limit()
+            self._poll_at_s = check_at_s
             return 0
         seat = self._look(session, self._seats, priority, check_fit)
         if seat:
@@ -200,7 +187,7 @@ class Waiter:
         self._why = why
         is_intermediate = isinstance(why, HolderInDoubt) or self.may_try_next_seat(why)
         if self._job.wait or not is_intermediate:
-            self._report(why)
+            self.messages.report_cause(self._job, why)
         if has_role or self._seats is None:
             self._plan_pause(why, has_role=has_role)
         elif isinstance(why, _REFUSALS):
@@ -216,11 +203,11 @@ class Waiter:
         self._poll_at_s = -inf
         if max(poll_at_s, self._pause_until_s) <= monotonic():
             return
-        self._exit_if_superseded(has_role)
+        self._slot.check(self._job, self._why, has_role=has_role)
         self._frontend.stop.wait(self._pause_until_s - monotonic())
         if self._seats is not None and poll_at_s > monotonic():
             self._await_news(self._seats, poll_at_s - monotonic())
-        self._exit_if_superseded(has_role)
+        self._slot.check(self._job, self._why, has_role=has_role)
 
     def leave_queue(self, session: Session) -> None:
         """Give up this run's place, because the run has won the role or may not take it."""
@@ -233,21 +220,13 @@ class Waiter:
 
     def give_up(self) -> None:
         """Give up this run's place at the end of the run, so that the next waiter loses no time."""
-        if self._place is not None and not self._failures:
+        if self._place is not None and not self._backoff.failures:
             with suppress(PolityError), self._client.session(limit_s=DOUBT_S) as session:
                 self.leave_queue(session)
 
     def close(self) -> None:
         self._stop_following()
-        if self._slot_lock is not None:
-            self._slot_lock.close()
-            self._slot_lock = None
-
-    def report_once(self, text: str, *, topic: object, hint: str = "") -> None:
-        """Report a message, unless the last message had the same topic. A hint makes the message urgent."""
-        if topic != self._last_topic:
-            self._frontend.report(text, hint=hint, is_urgent=bool(hint))
-        self._last_topic = topic
+        self._slot.close()
 
     # After a failed attempt
 
@@ -263,10 +242,8 @@ class Waiter:
             self._pause_until_s = min(self._pause_until_s, self._limit_s)
 
     def _note_silence(self, seats: Seats) -> None:
-        """Start or continue the back-off (see `_backs_off`)."""
-        self._failures += 1
-        self._failed_s = monotonic()
-        self._reachable = None
+        """Record that no quorum answered, which delays the next attempt."""
+        self._backoff.note_failure()
         self._jitter = random.uniform(0.5, 1.0)
         if seats.has_position:
             seats.is_outdated = True
@@ -278,7 +255,7 @@ class Waiter:
         """
         now_s = monotonic()
         seat = seats.all[self._seat - 1]
-        self._failures = 0
+        self._backoff.failures = 0
         if tenure is not None:
             seat.note(tenure)
         if self._job.wait:
@@ -299,51 +276,6 @@ class Waiter:
         # The pause doubles while the seat seems open.
         longest_s = min(usual_s, _ASK_QUORUM_S) * seats.slowness
         return min(max(_FIRST_RETRY_S, open_s), longest_s)
-
-    def _backs_off(self, session: Session, seats: Seats) -> bool:
-        """Return whether to pause, because no quorum has answered. Raises the error at the end of the wait.
-
-        The pause doubles with each failure. It ends when a voter or this node's agent is back.
-        """
-        if self._failed_s == -inf:
-            return False
-        has_agent = session.has_agent
-        alive = [node for node in session.members() if node.status == MemberStatus.ALIVE]
-        voters = frozenset(node.name for node in alive if node.votes)
-        earlier_voters, had_agent = self._reachable or (voters, has_agent)
-        self._reachable = (voters, has_agent)
-        is_voter_back = bool(voters - earlier_voters)
-        if has_agent and not had_agent:
-            self._failures = 0  # the other agents may be starting too
-        seats.locate(session)
-        crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
-        until_s = self._failed_s + self._jitter * self._backoff_s(seats, crowd, has_agent=has_agent)
-        if not self._failures or is_voter_back or monotonic() >= until_s:
-            why = (
-                "a voter or `polity agent` is reachable again"
-                if monotonic() < until_s
-                else ("the retry delay has passed")
-            )
-            logger.debug(
-                "%s: retrying after %d attempts without a quorum, because %s",
-                self._job.role,
-                self._failures,
-                why,
-            )
-            self._failed_s = -inf
-            return False
-        self._check_limit()
-        self._poll_at_s = min(until_s, monotonic() + min(POLL_S * crowd, LONGEST_SLEEP_S))
-        return True
-
-    def _backoff_s(self, seats: Seats, crowd: float, *, has_agent: bool) -> float:
-        """Return the pause after the failures so far. `crowd` grows with the number of rivals."""
-        bounds = self._job.bounds
-        longest_s = _LONGEST_PAUSE_S
-        if has_agent:
-            alone_s = min(max(_ASK_QUORUM_S, bounds.lease_s), _AGENTS_PAUSE_S)
-            longest_s = min(crowd * alone_s, longest_s)
-        return backoff_s(self._failures, bounds.check_s * seats.slowness, longest_s)
 
     # Sleeping
 
@@ -480,7 +412,7 @@ class Waiter:
         pause_s, why = pause
         seat.paused_until_s = monotonic() + pause_s
         self._why = why
-        self._report(why)
+        self.messages.report_cause(self._job, why)
         return True
 
     # The place in the queue
@@ -491,7 +423,7 @@ class Waiter:
 
     def _follow_priority(self, session: Session, seats: Seats, priority: int) -> None:
         """Take a new place if this run's priority has changed, once the voters answer."""
-        if self._place is None or self._place.place.priority == priority or self._failures:
+        if self._place is None or self._place.place.priority == priority or self._backoff.failures:
             return
         self._place.leave(session)
         self._place.close()
@@ -537,7 +469,7 @@ class Waiter:
     def _renew(self, session: Session, place: OwnPlace, seats: Seats) -> None:
         with self.admitted(session, Caller.OTHER):
             place.renew(session, seats.queue, Deadline(self.limited(QUERY_TIMEOUT_S)))
-        self._failures = 0
+        self._backoff.failures = 0
         seats.note_quorum(session.answer_s)
 
     # Asking a quorum
@@ -570,12 +502,12 @@ class Waiter:
         with self.admitted(session, Caller.OTHER):
             why = self._ask_who(session, seats) if job.seats == 1 else self._ask_about_seats(session, seats)
         self._asked_s = monotonic()
-        self._failures = 0
+        self._backoff.failures = 0
         seats.note_quorum(session.answer_s)
         if why is not None:
             self._why = why
             if job.wait:
-                self._report(why)
+                self.messages.report_cause(self._job, why)
         elif not any(_is_paused_for_health(seat) for seat in seats.all):
             self._why = Busy(
                 f"other processes are ahead in the queue for {job.role}", hint="see `polity who`"
@@ -601,66 +533,18 @@ class Waiter:
         seating = seats_to_stand_for(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
         for state, seat in zip(seats.all, seating.seats, strict=True):
             state.note(seat.tenure)
-        self._note_once("others", seating.note_on_others())
-        if "quorum" not in self._notes:
+        self.messages.note_once("others", seating.note_on_others())
+        if "quorum" not in self.messages.noted:
             with suppress(NotFounded):
-                self._note_once("quorum", note_on_quorum(session, job.role, job.seats))
+                self.messages.note_once("quorum", note_on_quorum(session, job.role, job.seats))
         if len(seating.held) == job.seats or seating.is_paused:
             return all_held(session, seating, takes_over=job.takes_over)
         return None
-
-    # Messages, and the end of the wait
-
-    def _note_once(self, topic: str, text: str) -> None:
-        if text and topic not in self._notes:
-            self._notes.add(topic)
-            self._frontend.advise(text)
 
     def _check_limit(self) -> None:
         """Raise the reason of the wait if the job has waited as long as it may."""
         if not self.has_time and self._why is not None:
             raise self._why
-
-    def _report(self, why: PolityError) -> None:
-        """Report why this run is waiting, unless that repeats the previous message."""
-        topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
-        self.report_once(f"standing by for {self._job.role}: {why}", topic=topic, hint=self._hint_for(why))
-
-    def _hint_for(self, why: PolityError) -> str:
-        """Return a hint if an operator has to act. A hint turns the message into a warning."""
-        if isinstance(why, LostElection) and why.is_gone:
-            return why.hint
-        if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
-            return why.hint or "see `polity doctor`"
-        if self._job.is_block and not isinstance(why, _REFUSALS | NotFit):  # programs show only warnings
-            return why.hint or "see `polity doctor`"
-        return ""
-
-    def _exit_if_superseded(self, has_role: bool) -> None:
-        """Raise SlotTaken if another run waits for the cron line in place of this run."""
-        role = self._job.role
-        slot = self._job.plain_slot
-        if has_role or not self._job.is_cron_slot or not self._job.wait:
-            return
-        try:
-            if self._slot_lock is None:
-                self._slot_lock = slot_lock_of(self._client.settings, role, slot)
-            other = self._slot_lock.other()
-        except OSError:  # for example a full disk: then several runs may wait
-            return
-        if other == slot:
-            raise SlotTaken(
-                f"another `polity run` of {role} is already waiting on this node for the slot {slot}",
-                is_news=True,
-                hint=SHARED_ROLE_HINT,
-            )
-        if other:
-            raise SlotTaken(
-                f"nothing was started for the slot {slot} of {role}: {self._why}",
-                is_news=True,
-                hint=f"this run was skipped in favour of the later slot {other}, which is now waiting on "
-                "this node",
-            )
 
 
 def _is_paused_for_health(seat: SeatState) -> bool:

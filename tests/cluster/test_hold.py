@@ -229,11 +229,11 @@ def test_bad_arguments_are_refused_at_once(polities, options):
         polities[0].hold("role", **options)
 
 
-@pytest.mark.parametrize("moment", ["lifecycle.lock_run", "lifecycle.RunLock.close_inherited"])
+@pytest.mark.parametrize("moment", ["local_lock.lock_run", "local_lock.RunLock.close_inherited"])
 def test_a_fork_while_another_thread_locks_or_unlocks_does_not_block_the_role(nodes, polities, role, moment):
     body = f"""
 import threading
-from polity_cli.run import lifecycle
+from polity_cli.run import local_lock
 real, reached, parent = {moment}, threading.Event(), os.getpid()
 def linger():
     if os.getpid() == parent:

@@ -18,7 +18,7 @@ import pytest
 
 from polity_cli import Busy, ElectionAborted, LostElection, RoleLost
 from polity_cli.devcluster import wait_for
-from polity_cli.run import lifecycle
+from polity_cli.run import local_lock
 from polity_cli.run.run_locks import file_of_role
 from polity_cli.run.waiter import Waiter
 from tests.cluster.holds import connect, waiting
@@ -354,7 +354,7 @@ def test_a_waiter_replaces_a_frozen_holder_on_its_own_node(nodes, polities, role
 
 
 def test_the_lease_protects_a_living_holder_that_is_taken_for_frozen(polities, role, monkeypatch):
-    monkeypatch.setattr(lifecycle, "is_outlived", lambda *_: True)
+    monkeypatch.setattr(local_lock, "is_outlived", lambda *_: True)
     held = polities[0].hold(role).acquire()
     with ThreadPoolExecutor() as pool:
         with pytest.raises(Busy, match="not visible from here"):

@@ -42,10 +42,9 @@ from polity_cli.errors import (
     SerfError,
     SlotTaken,
 )
-from polity_cli.run.frontend import Frontend
+from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.held_role import check_given_back
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.lifecycle import not_started
 from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of

@@ -86,7 +86,7 @@ class RoleKeeper:
     def inherit(self, held: HeldRole, work_term: int, *, is_pinned: bool) -> None:
         """Continue with the role of the program that this one has replaced."""
         self._run = self._new_run()
-        self._run.steps.lock = held.lock
+        self._run.steps.local_lock.current = held.lock
         self._hold(held, held.due_now(), is_pinned=is_pinned)
         self.work_term = work_term or held.tenure.term
 

@@ -1,0 +1,97 @@
+"""Acquires the node-local lock on a role, so that a node runs only one command for the role at a time.
+
+This is step 1 of `lifecycle.py`. `run_locks.py` implements the lock file itself.
+"""
+
+from functools import partial
+
+from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
+from polity_cli.errors import (
+    PolityError,
+)
+from polity_cli.run.candidacy import run_under_way
+from polity_cli.run.frontend import Frontend, not_started
+from polity_cli.run.handover import is_outlived
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.queue import own_address
+from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
+from polity_cli.run.slots.runs import not_run
+from polity_cli.run.waiter import Waiter
+from polity_cli.system.clock import Deadline
+from polity_cli.system.forks import no_fork
+
+_POLL_S = 0.02
+"""There is no notification when another process unlocks, and most do so almost immediately."""
+
+
+class LocalLock:
+    """Acquires the lock for each attempt of one run. `current` is the lock, once it has been acquired."""
+
+    def __init__(self, frontend: Frontend, waiter: Waiter) -> None:
+        self.current: RunLock | None = None
+        self._frontend = frontend
+        self._waiter = waiter
+
+    def acquire(self, session: Session, job: Job, settings: Settings) -> RunLock:
+        """Lock the role on this node. Raises Busy if another run has the lock."""
+        role = job.role
+        address = own_address(session)
+        has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
+        # The agent also holds the lock, for at most this long, while it releases a killed run's role.
+        deadline = Deadline(QUERY_TIMEOUT_S)
+        passes_frozen = self._may_pass_frozen_block(session, job, settings)
+        if self._waiter.is_out_of_time and not passes_frozen and not job.slot and has_other_run():
+            raise run_under_way(role, session.node)
+        while (lock := self._try_lock(session, job, settings, address, passes_frozen=passes_frozen)) is None:
+            if self._frontend.stop.is_set():
+                raise not_started()
+            # The other run may be another job that is about to use this job's slot, which must be reported.
+            is_patient = bool(job.slot) and not self._waiter.is_out_of_time
+            if not deadline.left_s() or (not is_patient and has_other_run()):
+                raise self._locked_out(session, job)
+            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
+            self._frontend.stop.wait(_POLL_S)
+        return lock
+
+    def close(self) -> None:
+        if self.current is not None:
+            with no_fork():
+                self.current.close()
+
+    def _try_lock(
+        self, session: Session, job: Job, settings: Settings, address: str, *, passes_frozen: bool
+    ) -> RunLock | None:
+        with no_fork():  # a child must find the lock in `self.current`, to close its copy
+            self.current = lock_run(
+                settings.state_dir,
+                settings.namespace,
+                session.node,
+                job.role,
+                agent=address,
+                is_block=job.is_block,
+                lender=session.lender(),
+                passes_frozen=passes_frozen,
+            )
+        return self.current
+
+    def _may_pass_frozen_block(self, session: Session, job: Job, settings: Settings) -> bool:
+        """Return whether the local lock belongs to a block whose lease has expired."""
+        if not (job.is_block and job.takes_over):
+            return False
+        term = term_of_block(
+            settings.state_dir,
+            settings.namespace,
+            session.node,
+            job.role,
+            agent=own_address(session),
+            lender=session.lender(),
+        )
+        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
+        return term > 0 and is_outlived(session, job.role, term, deadline)
+
+    def _locked_out(self, session: Session, job: Job) -> PolityError:
+        """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
+        if job.slot and (error := not_run(session, job)):
+            return error
+        return run_under_way(job.role, session.node)

@@ -1,0 +1,51 @@
+"""Tells the user why a process is waiting for its role, without repeating the same message."""
+
+from polity_cli.config.fitness import cause_of
+from polity_cli.errors import (
+    Busy,
+    LostElection,
+    NotFit,
+    PolityError,
+    SerfAuthError,
+    SerfProtocolError,
+    SerfUntrusted,
+)
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Job
+from polity_cli.run.only_if import CheckFailed
+
+
+class WaitMessages:
+    """Reports the progress of one wait, and remembers what it has already reported."""
+
+    def __init__(self, frontend: Frontend) -> None:
+        self._frontend = frontend
+        self._last_topic: object = None
+        self.noted: set[str] = set()
+
+    def report_once(self, text: str, *, topic: object, hint: str = "") -> None:
+        """Report a message, unless the last message had the same topic. A hint makes the message urgent."""
+        if topic != self._last_topic:
+            self._frontend.report(text, hint=hint, is_urgent=bool(hint))
+        self._last_topic = topic
+
+    def note_once(self, topic: str, text: str) -> None:
+        if text and topic not in self.noted:
+            self.noted.add(topic)
+            self._frontend.advise(text)
+
+    def report_cause(self, job: Job, why: PolityError) -> None:
+        """Report why this run is waiting, unless that repeats the previous message."""
+        topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
+        self.report_once(f"standing by for {job.role}: {why}", topic=topic, hint=_hint_for(job, why))
+
+
+def _hint_for(job: Job, why: PolityError) -> str:
+    """Return a hint if an operator has to act. A hint turns the message into a warning."""
+    if isinstance(why, LostElection) and why.is_gone:
+        return why.hint
+    if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
+        return why.hint or "see `polity doctor`"
+    if job.is_block and not isinstance(why, LostElection | Busy | NotFit):  # programs show only warnings
+        return why.hint or "see `polity doctor`"
+    return ""
