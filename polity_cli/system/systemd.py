@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
+from math import inf
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
@@ -17,6 +18,17 @@ _TIMEOUT_S = 120
 """Longer than systemd itself waits for a unit to stop."""
 FOLDER = "/etc/systemd/system"
 _COMMAND = re.compile(r"argv\[\]=(.*?) ; ignore_errors=(\w+) ; .*? ; code=(\S+) ; status=(\d+)", re.DOTALL)
+_TIME_UNITS = {
+    "us": 1e-6,
+    "ms": 1e-3,
+    "s": 1,
+    "min": 60,
+    "h": 3600,
+    "d": 86400,
+    "w": 604800,
+    "month": 2629800,
+    "y": 31557600,
+}
 
 State = dict[str, str]
 """The properties of a unit."""
@@ -170,6 +182,13 @@ def job_type(unit: str) -> str:
             case [_, name, kind, _] if name == unit:
                 return kind
     return ""
+
+
+def seconds_in(value: str) -> float:
+    """Parse a time span as `systemctl show` prints it, such as "1min 30s" or "infinity"."""
+    if value == "infinity":
+        return inf
+    return sum(float(number) * _TIME_UNITS[unit] for number, unit in re.findall(r"([\d.]+)([a-z]+)", value))
 
 
 def commands_in(value: str) -> list[ExecLine]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from enum import Enum, auto
+from math import inf
 from typing import NamedTuple
 
 from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot
@@ -47,6 +48,8 @@ class ResourceRequest(NamedTuple):
     is_sick: bool = False
     hurries: bool = False
     kills: bool = False
+    default_timeout_s: float = inf
+    """The stop timeout for each service that has none of its own."""
 
 
 class StopFacts(NamedTuple):

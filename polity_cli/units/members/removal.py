@@ -14,13 +14,13 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
-from polity_cli.system.systemd import State, UnitResult, is_down
+from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import is_mount
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.states import has_main_ended_first, time_of, was_main_killed
+from polity_cli.units.members.states import has_main_ended_first, has_no_stop_timeout, time_of, was_main_killed
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.members.unit_watcher import pause_since
 
@@ -39,6 +39,7 @@ class Removal:
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
+    `default_timeout_s` is the stop timeout for each service that has none of its own.
     `on_first_states` gets the states before any of them is this stop's doing.
     """
 
@@ -48,12 +49,17 @@ class Removal:
         wait_for_starts: Callable[[], object] = lambda: None,
         *,
         is_sick: bool = False,
+        default_timeout_s: float = inf,
         on_first_states: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
         self.left = f"{UNCHECKED} anything yet"
         self._members = members
         self._on_first_states = on_first_states
         self._role = members.definition.role
+        self._default_timeout_s = default_timeout_s
+        self._stopping_since_s: dict[str, float] = {}
+        self._last_stopping_s = monotonic()
+        """When any of the units was last seen to be shutting down."""
         self._is_busy = True
         self._most_down = 0
         self._advanced_s = -inf
@@ -159,6 +165,7 @@ class Removal:
         """Take the next step for each member whose turn it is. Returns what is left."""
         members = self._members
         self._note_timeouts(states)
+        self._kill_overdue(states)
         if self._steps.is_killed:
             self._steps.killed.update(members.kill())
         left = self._remove_units(states)
@@ -218,7 +225,24 @@ class Removal:
             return True
         return any(self._members.kind(name, state).is_stopping(state) for name, state in states.items())
 
+    def _kill_overdue(self, states: dict[str, State]) -> None:
+        """Apply the default timeout. It counts for each unit separately, so the others keep their time."""
+        now_s = monotonic()
+        for name, state in states.items():
+            if state["ActiveState"] != ActiveState.DEACTIVATING:
+                continue
+            self._last_stopping_s = now_s
+            stopping_s = now_s - self._stopping_since_s.setdefault(name, now_s)
+            if has_no_stop_timeout(state) and stopping_s >= self._default_timeout_s:
+                if name not in self._steps.overdue:
+                    logger.warning("%s did not stop within %g s. Killing it", name, self._default_timeout_s)
+                self._steps.overdue.add(name)
+                self._steps.killed.update(self._members.kill([name]))
+
     def _remove(self, name: str, state: State) -> str:
+        # systemd first stops the units that depend on this one, and those may have no timeout either.
+        if not is_mount(name) and monotonic() >= self._last_stopping_s + self._default_timeout_s:
+            self._steps.unordered.add(name)
         return self._members.kind(name, state).remove(self._members, state, self._steps)
 
     def _note_timeouts(self, states: dict[str, State]) -> None:

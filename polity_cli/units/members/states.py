@@ -33,6 +33,11 @@ def is_task(state: State) -> bool:
     return state["Type"] == ServiceType.ONESHOT and state["RemainAfterExit"] != "yes"
 
 
+def has_no_stop_timeout(state: State) -> bool:
+    """Return whether systemd would wait indefinitely for this service to stop."""
+    return state["TimeoutStopUSec"] == "infinity"
+
+
 def was_main_killed(state: State) -> bool:
     return state["ExecMainCode"] == str(os.CLD_KILLED) and state["ExecMainStatus"] == str(signal.SIGKILL)
 

@@ -48,6 +48,14 @@ class StopSteps:
         """The named mounts whose disks this stop has found mounted."""
         self.killed: set[str] = set()
         """The services that got KILL from polity."""
+        self.overdue: set[str] = set()
+        """The services that have exceeded the default stop timeout."""
+        self.unordered: set[str] = set()
+        """The units whose stop no longer waits for the units that depend on them."""
+
+    def must_kill(self, name: str) -> bool:
+        """Return whether the time for a clean stop of this service is over."""
+        return self.is_killed or name in self.overdue
 
     def ask_systemd(self, name: str, state: State) -> None:
         """Queue a stop. This is repeated, because a start cancels a stop that still waits for other units."""
@@ -56,7 +64,9 @@ class StopSteps:
             return
         stop = partial(systemd.systemctl, "stop", "--no-block")
         task = self.attempt(name, "stop", partial(stop, "--", name))
-        if task.done() and (self.is_hurried or name in self._definition.before_mounts):
+        if task.done() and (
+            self.is_hurried or name in self.unordered or name in self._definition.before_mounts
+        ):
             self.attempt(name, "stop now", partial(stop, "--job-mode=ignore-dependencies", "--", name))
 
     def attempt(self, name: str, action: str, work: Callable[[], object]) -> Future[object]:

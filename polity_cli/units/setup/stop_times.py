@@ -1,26 +1,48 @@
 """Says how long a stop may take under a line of `polity service add`."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from math import inf
 
 from polity_cli.run.job import Bounds
-from polity_cli.system.systemd import State
-from polity_cli.units.definition import Definition
+from polity_cli.system.systemd import State, seconds_in
+from polity_cli.units.definition import FAILED_STOP_S, Definition
 from polity_cli.units.fences.registry import fence_of
+from polity_cli.units.members.states import has_no_stop_timeout
 from polity_cli.units.tie import ManagedService
+
+_LONG_STOP_S = 120.0
+"""A longer stop timeout deserves a warning. systemd's default is 90 s."""
 
 
 def stop_times(
     tie: ManagedService, definition: Definition, bounds: Bounds, states: Mapping[str, State]
 ) -> list[str]:
-    """Return one sentence for a stop with a quorum, and one for a stop without."""
+    """Describe the time limits for a planned stop, a stop after a failure, and a stop without a quorum."""
     if not states:
         return []
     times = ", and ".join(_own_time(unit, state) for unit, state in states.items())
     planned = f"in a planned stop, polity waits {times}"
     if definition.patience_s < inf:
         planned += f", but {definition.patience_s:g} s in all"
-    return [planned, f"without a quorum, {fence_of(tie, definition).stop_without_quorum(bounds)}"]
+    return [
+        planned,
+        *_after_failure(definition, states),
+        f"without a quorum, {fence_of(tie, definition).stop_without_quorum(bounds)}",
+    ]
+
+
+def _after_failure(definition: Definition, states: Mapping[str, State]) -> Iterator[str]:
+    if definition.is_plain or definition.stop_timeout_s is not None:  # the lease or the option is the limit
+        return
+    for unit, state in states.items():
+        limit = state["TimeoutStopUSec"]
+        if has_no_stop_timeout(state):
+            yield f"after a failure, polity kills {unit} if it has not stopped within {FAILED_STOP_S:g} s"
+        elif seconds_in(limit) > _LONG_STOP_S:
+            yield (
+                f"if {unit} fails and does not stop, a failover could wait {limit}. "
+                f"To limit all stops, add an option such as --stop-timeout {_LONG_STOP_S:g}"
+            )
 
 
 def _own_time(unit: str, state: State) -> str:

@@ -123,7 +123,7 @@ class ContainerKind(ServiceKind):
         if self._is_engine_down(members, state):
             _close_sockets(members.states[DOCKER], steps)
         elif workload and not self._is_engine_a_member(members.definition, state):
-            if steps.is_killed:
+            if steps.must_kill(self.name):
                 steps.killed.add(self.name)
                 steps.attempt(self.name, "engine kill", partial(workload.end, kills=True))
             elif is_down(state):

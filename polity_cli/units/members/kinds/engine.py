@@ -40,13 +40,13 @@ class EngineKind(ServiceKind):
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """End the containers that a crash of the daemon, or its live-restore, has left."""
         super()._force(members, state, steps)
-        if not (is_down(state) or steps.is_killed):
+        if not (is_down(state) or steps.must_kill(self.name)):
             return
         left = engines.docker_processes()
         key = f"containers of {self.name}"
         if key not in steps.termed_s:
             steps.termed_s[key] = monotonic()
             processes.signal_all(left, signal.SIGTERM)
-        if left and (steps.is_killed or monotonic() > steps.termed_s[key] + LONGEST_RETRY_S):
+        if left and (steps.must_kill(self.name) or monotonic() > steps.termed_s[key] + LONGEST_RETRY_S):
             steps.killed.add(self.name)
             processes.signal_all(left, signal.SIGKILL)

@@ -2,10 +2,12 @@
 
 import signal
 from logging import ERROR, INFO
+from math import inf
 
 from polity_cli.run import reasons
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
+from polity_cli.units.definition import FAILED_STOP_S
 from polity_cli.units.members import starts
 from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.removal import BLOCKED_S
@@ -158,7 +160,11 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
         showing,
         deadlines.during_stop(lock, kill_at_s, now_s),
         ResourceRequest(
-            ResourceGoal.STOP, is_sick=state.stopping.is_sick, hurries=hurries, kills=now_s >= kill_at_s
+            ResourceGoal.STOP,
+            is_sick=state.stopping.is_sick,
+            hurries=hurries,
+            kills=now_s >= kill_at_s,
+            default_timeout_s=_default_timeout_s(state, facts),
         ),
         wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
     )
@@ -167,6 +173,13 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
     if state.stopping.may_last and now_s < own_limit_s:
         decision = decision.with_errand(BackgroundTask.EXTEND_STOP)
     return decision
+
+
+def _default_timeout_s(state: RuleState, facts: Facts) -> float:
+    """Return the stop timeout for units without one. A failed server may never manage to shut down."""
+    if state.stopping.ended.unhealthy and facts.definition.stop_timeout_s is None:
+        return FAILED_STOP_S
+    return inf
 
 
 # After the stop
