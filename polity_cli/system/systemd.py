@@ -86,7 +86,9 @@ class UnitResult(StrEnum):
 
     SUCCESS = "success"
     TIMEOUT = "timeout"
+    EXIT_CODE = "exit-code"
     SIGNAL = "signal"
+    CORE_DUMP = "core-dump"
     EXEC_CONDITION = "exec-condition"
 
 

@@ -12,6 +12,7 @@ from polity_cli.units.members.states import (
     how_it_ended,
     is_dying,
     time_of,
+    was_stopped_on_request,
 )
 
 
@@ -79,7 +80,7 @@ def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
     state = snapshot.states[name]
     if lost := snapshot.sights[name].lost:
         return lost
-    if state["Job"] or not is_down(state):
+    if state["Job"] or not is_down(state) or was_stopped_on_request(state):
         return ""
     if state["ActiveState"] == ActiveState.FAILED:
         return f"{name} has failed: {state['Result']}"

@@ -29,6 +29,7 @@ UNCHECKED = "cannot check"
 _PROPERTIES = (
     "WorkingDirectory",
     "EnvironmentFiles",
+    *("Restart", "RuntimeMaxUSec"),
     *("ActiveState", "SubState", "Job", "MainPID", "ControlGroup", "NRestarts", "FragmentPath", "Where"),
     *("BoundBy", "TriggeredBy", "Wants", "ActiveEnterTimestampMonotonic", "ConditionTimestampMonotonic"),
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),

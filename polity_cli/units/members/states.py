@@ -47,6 +47,34 @@ def has_main_ended_first(state: State) -> bool:
     return 0 < time_of(state, "ExecMainExit") <= time_of(state, "ActiveExit")
 
 
+def was_stopped_on_request(state: State) -> bool:
+    """Return whether a service that is down was asked to stop, however badly that stop went.
+
+    systemd does not record the request, so this is inferred from the order of events.
+    """
+    if not state["Id"].endswith(".service"):
+        return False
+    result = state["Result"]
+    if state["ActiveState"] == ActiveState.INACTIVE:  # only a stop cancels a pending automatic restart
+        return result != UnitResult.SUCCESS or state["Restart"] in ("always", "on-success")
+    if time_of(state, "ActiveExit") < time_of(state, "InactiveExit"):
+        return _was_start_terminated(state)
+    if has_main_ended_first(state):
+        return state["RemainAfterExit"] == "yes" and state["ExecMainStatus"] == "0"
+    if result == UnitResult.TIMEOUT:
+        ran_s = time_of(state, "ActiveExit") - time_of(state, "ActiveEnter")
+        return ran_s < systemd.seconds_in(state["RuntimeMaxUSec"] or "infinity")
+    return result in (UnitResult.EXIT_CODE, UnitResult.SIGNAL, UnitResult.CORE_DUMP)
+
+
+def _was_start_terminated(state: State) -> bool:
+    """Return whether SIGTERM interrupted the start of a failed service, without a start timeout."""
+    status = (failed_step(state) or state["ExecMainStatus"]).rpartition(" ")[2]
+    if state["Result"] == UnitResult.SIGNAL:
+        return status == str(signal.SIGTERM)
+    return state["Result"] == UnitResult.EXIT_CODE and status == str(128 + signal.SIGTERM)
+
+
 def time_of(state: State, event: str) -> float:
     """Return when an event such as ActiveEnter last happened, by `time.monotonic`; 0 for never."""
     return int(state[f"{event}TimestampMonotonic"] or 0) / 1e6
