@@ -29,6 +29,8 @@ _TIME_UNITS = {
     "month": 2629800,
     "y": 31557600,
 }
+SESSION_CLEANUP = "polity-stop-sessions"
+"""The name of an ExecStopPost= script that polity adds. `show` omits it, because it is not the unit's own."""
 
 State = dict[str, str]
 """The properties of a unit."""
@@ -157,6 +159,8 @@ def _parse_state(block: str, properties: Collection[str]) -> State:
     state = dict.fromkeys(properties, "")
     for line in filter(None, block.split("\n")):
         key, _, value = line.partition("=")
+        if key == "ExecStopPost" and f" {SESSION_CLEANUP} " in value:
+            continue
         state[key] = f"{state[key]} {value}" if state.get(key) else value  # each command has a line
     return state
 

@@ -5,14 +5,13 @@
 # Usage: last_resort.sh RUNTIME_FOLDER KILL_GRACE_SECONDS CGROUP_ROOT [ADDRESS...]
 #
 # Names of units and of their groups have no blanks, and are split into words on purpose.
-# shellcheck disable=SC2086
+# find_sessions.sh is prepended to this script.
+# shellcheck disable=SC2086,SC2154
 set -f
 folder=$1
 kill_grace=$2
 cgroup_root=$3
 shift 3
-records=/run/systemd/sessions
-claims=/run/polity-sessions
 
 # Like cgroup.kill, this spares stop commands, which alone have the variable SERVICE_RESULT.
 kill_processes_in() {
@@ -27,26 +26,6 @@ kill_groups() {
     # A process may fork while its group is read.
     for _ in 1 2 3; do
         kill_processes_in "$@" 2>/dev/null
-    done
-}
-
-field() {
-    sed -n "s/^$1=//p" $record
-}
-
-# Prints logind's records of the sessions that belong to a unit. login_sessions.py explains the rules.
-sessions_of() {
-    mark=polity-$(printf %s $1 | tr '\134' +)
-    grep -rlxF DESKTOP=$mark $records | while read -r record; do
-        service=$(field SERVICE)
-        case $service,$(field TTY) in
-            su, | su-l, | runuser, | runuser-l, | sudo, | sudo-i,) echo $record ;;
-            ?*,*) test "$service" = "$(systemctl show --value -p PAMName -- $1)" && echo $record ;;
-        esac
-    done
-    grep -rlxF $mark $claims | while read -r claim; do
-        record=$records/${claim##*/}
-        grep -qxF "$(field MONOTONIC)" $claim && echo $record
     done
 }
 

@@ -4,16 +4,18 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from polity_cli.run.job import Bounds
-from polity_cli.system.systemd import State
-from polity_cli.system.unit_files import command_line, script_line
+from polity_cli.system.systemd import FOLDER, SESSION_CLEANUP, State
+from polity_cli.system.unit_files import DROP_IN, command_line, read, script_line
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
-from polity_cli.units.members import cgroup
+from polity_cli.units.members import cgroup, login_sessions
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 HEAD = "# Written by `polity service add`, and kept as it is. `polity service remove` deletes it.\n"
-_LAST_RESORT = Path(__file__).with_name("last_resort.sh").read_text(encoding="utf-8")
+_FIND_SESSIONS = Path(__file__).with_name("find_sessions.sh").read_text(encoding="utf-8")
+_STOP_SESSIONS = _FIND_SESSIONS + Path(__file__).with_name("stop_sessions.sh").read_text(encoding="utf-8")
+_LAST_RESORT = _FIND_SESSIONS + Path(__file__).with_name("last_resort.sh").read_text(encoding="utf-8")
 
 
 def supervisor(tie: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
@@ -76,4 +78,13 @@ def guard(tie: ManagedService, definition: Definition, unit: str) -> str:
 
 def member(tie: ManagedService, definition: Definition, unit: str, state: State) -> str:
     """Return the drop-in of a named unit."""
-    return guard(tie, definition, unit) + kind_of(unit, state).drop_in(tie, definition, state)
+    text = guard(tie, definition, unit) + kind_of(unit, state).drop_in(tie, definition, state)
+    if unit in definition.services and _needs_session_cleanup(unit, state):
+        arguments = [unit, tie.permit, str(cgroup.mount()), str(login_sessions.GRACE_S)]
+        text += f"[Service]\nExecStopPost=-+{script_line(_STOP_SESSIONS, SESSION_CLEANUP, arguments)}\n"
+    return text
+
+
+def _needs_session_cleanup(unit: str, state: State) -> bool:
+    """Return whether a service is known to use login sessions. The evidence may vanish while it is down."""
+    return SESSION_CLEANUP in read(f"{FOLDER}/{unit}.d/{DROP_IN}") or login_sessions.are_used_by(state)

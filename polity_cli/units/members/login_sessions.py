@@ -1,7 +1,7 @@
 """Finds the login sessions that belong to a service.
 
 With PAMName= or su(1), pam_systemd(8) moves processes from the unit's control group into that of a session.
-Such a session belongs to the service only by one of two proofs, which `last_resort.sh` reads too:
+Such a session belongs to the service only by one of two proofs, which `find_sessions.sh` reads too:
 
 - The *mark* is a variable of the unit's drop-in, which pam_systemd copies into logind's record.
 - A *claim* is a file that notes a session whose descent from the service was seen. It serves followers,
@@ -13,12 +13,15 @@ su and its like that have no terminal.
 
 import os
 import re
+import signal
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
+from time import monotonic
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.system import files, logind, processes, systemd
+from polity_cli.system.log import logger
 from polity_cli.system.logind import LoginSession
 from polity_cli.system.systemd import State, SubState
 from polity_cli.system.unit_files import read
@@ -32,11 +35,52 @@ PROPERTIES = (
 )
 MARK_VARIABLE = "XDG_SESSION_DESKTOP"
 CLAIMS = "/run/polity-sessions"
+GRACE_S = 5
+"""The time between SIGTERM and SIGKILL for the workers of a service that has stopped."""
 _MARK_PREFIX = "polity-"
 _SU_SERVICES = ("su", "su-l", "runuser", "runuser-l", "sudo", "sudo-i")
 _SU_CALL = re.compile(r"^(?!\s*#).*\b(su|runuser|sudo)\b", re.MULTILINE)
 _BACKGROUND_S = 10.0
 """How long a start script may still be calling su after systemd counts its unit as started."""
+
+
+class LeftoverWorkers:
+    """Stops the processes that outlive their service in login sessions, while the node keeps the role.
+
+    `stop_sessions.sh` usually gets there first, but only named services that are known to need it have it.
+    """
+
+    def __init__(self) -> None:
+        self._kill_at_s: dict[str, float] = {}
+        """By the control group of each session that has received SIGTERM."""
+
+    def stop(self, states: Iterable[State]) -> bool:
+        """Send the signals that are due, and return whether any worker was left. Raises OSError."""
+        kill_at_s = {}
+        for state in states:
+            for session in _sessions_of(state):
+                # The state may be outdated, so a later session could belong to the next start.
+                if session.opened_us / 1e6 >= time_of(state, "InactiveEnter"):
+                    continue
+                pids = _processes_in([session]) - {0}
+                if not pids or int(state["MainPID"] or 0) in pids:
+                    continue
+                group = session.control_group
+                kill_at_s[group] = self._kill_at_s.get(group, monotonic() + GRACE_S)
+                if group not in self._kill_at_s:
+                    logger.info("stopping %s, which %s left behind", processes.describe(pids), state["Id"])
+                    processes.signal_all(pids, signal.SIGTERM)
+                elif monotonic() >= kill_at_s[group]:
+                    processes.signal_all(pids, signal.SIGKILL)
+        self._kill_at_s = kill_at_s
+        return bool(kill_at_s)
+
+
+def are_used_by(state: State) -> bool:
+    """Return whether a service has a login session, or its start commands are likely to open one."""
+    with suppress(OSError):
+        return bool(state["PAMName"] or _sessions_of(state)) or _calls_su(state)
+    return False
 
 
 def mark_setting(unit: str, state: State) -> str:

@@ -26,6 +26,8 @@ class UnitSnapshot(NamedTuple):
     """A service, and a mount that hides its open files."""
     job_until_s: float = 0.0
     """When the last job of `--with` has ended on this node; inf while one runs."""
+    has_leftovers: bool = False
+    """Whether workers of a stopped service are still running in login sessions."""
 
     def followers_of(self, unit: str) -> list[str]:
         """Return the followers that start with a named unit. A job of a timer is none of them."""
@@ -94,6 +96,8 @@ class UnitSnapshot(NamedTuple):
     @property
     def is_stopped(self) -> bool:
         """Whether a named unit is down, and nothing is starting."""
+        if self.has_leftovers:
+            return False
         units = self.definition.units
         if any(self.states[unit]["Job"] and self.jobs.get(unit) != "stop" for unit in units):
             return False

@@ -8,6 +8,7 @@ from time import monotonic
 from polity_cli.system import systemd
 from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units import job_lock
+from polity_cli.units.members.login_sessions import LeftoverWorkers
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
@@ -31,6 +32,7 @@ class SnapshotReader:
         """When each service was last seen to be up."""
         self._listed: list[str] = []
         self._job_until_s = 0.0
+        self._leftovers = LeftoverWorkers()
 
     def look(self, since_s: float) -> UnitSnapshot:
         """Look at the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
@@ -45,7 +47,8 @@ class SnapshotReader:
             needs = self._failed_needs(states, jobs, since_s)
             self._latest = UnitSnapshot(self._definition, states, {}, jobs, needs, self._hidden(states))
         sights = {name: self._members.sight(name, state) for name, state in states.items()}
-        return self._latest._replace(sights=sights, job_until_s=job_until_s)
+        has_leftovers = self._leftovers.stop(states.values())
+        return self._latest._replace(sights=sights, job_until_s=job_until_s, has_leftovers=has_leftovers)
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""

@@ -60,6 +60,7 @@ def _replace_system(patch, here):
 def _replace_outside_work(patch, environment, here):
     patch.setattr(logind, "sessions", lambda: list(here().logind.workers.values()))
     patch.setattr(login_sessions, "CLAIMS", f"{environment.folder}/claims")  # only one node adopts
+    patch.setattr(login_sessions, "are_used_by", lambda state: False)  # the model runs no shell scripts
     patch.setattr(login_sessions, "_remove_old_claims", lambda: None)
     patch.setattr(engines, "_modification_times", lambda: here().docker.traces)
     patch.setattr(stack_watch, "start_time", lambda pid: here().docker.start_time(pid))
