@@ -36,11 +36,16 @@ class Pinning:
     A named service that is down gets a disk pin, `on` that node if one is given.
     """
 
-    def __init__(self, roles: Sequence[str], reason: str, on: str | None = None) -> None:
+    def __init__(
+        self, roles: Sequence[str], reason: str, on: str | None = None, *, no_start: bool = False
+    ) -> None:
         self.nodes: dict[str, str] = {}
         self.disk_pins: set[str] = set()
         """The seats whose disk was seen mounted with no service running."""
+        self.no_start_pins: set[str] = set()
+        """The seats whose pin blocks all starts."""
         self.warnings: list[str] = []
+        self._no_start = no_start
         self._roles = [check_role(role) for role in roles]
         self._reason = reason
         self._on = on
@@ -89,12 +94,20 @@ class Pinning:
             self._left_out[case.seat] = why_idle
             return None
         pin_cases.check_lock_is_heeded(case)
+        if self._no_start:
+            pin_cases.check_can_block_starts(case)
         if case.lock.is_pinned:
             if self._on not in (None, case.lock.holder):
                 raise pins.refusal(case.seat, pins.Pin(str(case.lock.holder)))
+            if self._no_start and pin_cases.is_in_force(case) and not disk_pins.blocks_starts(case.lock):
+                pin_cases.check_service_is_off(case)
+                return partial(self._block_starts, session, case)
             return partial(self._confirm, case)
         if not why_idle:
-            return _obstacle_to_pin(session, case, self._on) or partial(self._pin, session, case)
+            obstacle = _obstacle_to_pin(session, case, self._on)
+            if obstacle is None and self._no_start:
+                raise pin_cases.running_despite_no_start(case)
+            return obstacle or partial(self._pin, session, case)
         node = pin_cases.node_for_disk(case, self._on, session.node)
         return _obstacle_to_request(session, case) or partial(self._request, session, case, node)
 
@@ -107,11 +120,27 @@ class Pinning:
             return changing_hands(case.seat)
         return self._confirm(_read_holder(session, case.seat, case.role, lock)._replace(log=case.log))
 
+    def _block_starts(self, session: Session, case: Case) -> Obstacle:
+        """Add --no-start to an existing pin. Unpinning it first would start the service."""
+        seat = case.seat
+        earlier = pins.pin_in(session, seat, case.lock, soon())
+        reason = self._reason or (earlier.reason if earlier else "")
+        mark = disk_pins.no_start_mark(case.lock)
+        decided(
+            session,
+            Purpose.TRANSFER,
+            seat,
+            pins.pin(session, lock_of(seat), case.lock, reason, soon(), mark=mark),
+        )
+        return Obstacle(f"{case.lock.holder} has not confirmed --no-start for {seat}", hint=WAIT_FOR_NODE)
+
     def _request(self, session: Session, case: Case, node: str) -> Obstacle:
         seat = case.seat
         self._requested.add(seat)
         if not (disk_pins.is_request(case.role) and case.role.holder == node):
-            outcome = disk_pins.request(session, seat, case.role, node, pins.logged(self._reason), soon())
+            outcome = disk_pins.request(
+                session, seat, case.role, node, pins.logged(self._reason), soon(), no_start=self._no_start
+            )
             decided(session, Purpose.TRANSFER, seat, outcome)
         return Obstacle(f"{node} has not taken {seat} yet", hint=WAIT_FOR_NODE)
 
@@ -131,6 +160,13 @@ class Pinning:
                 return obstacle
             if not (case.progress.is_up or pin_cases.running_service(case)):
                 self.disk_pins.add(seat)
+        if case.holder_report.blocks_starts:
+            self.no_start_pins.add(seat)
+        elif seat in self.disk_pins and (starters := case.holder_report.started_by):
+            self.warnings.append(
+                f"{', '.join(starters)} can start {seat} on {case.lock.holder} while you work on its data. "
+                f"To block all starts, run `polity pin {shell_word(seat)} --no-start`"
+            )
         if seat not in self.disk_pins:
             self.warnings.extend(self._state_warnings(case))
         self.nodes[seat] = str(case.lock.holder)
@@ -199,6 +235,7 @@ class Unpinning:
         self._roles = [check_role(role) for role in roles]
         self.paused: set[str] = set()
         """The seats that have returned to their pause."""
+        self.warnings: list[str] = []
         self._open: list[str] = []
 
     def run(self, patience: RetryLoop) -> None:
@@ -216,6 +253,12 @@ class Unpinning:
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
         """End a request, restore a pause, and end the pin. In this order, no service starts in between."""
+        if not self._roles and disk_pins.blocks_starts(session.tenure_of(lock_of(seat), deadline=soon())):
+            self.warnings.append(
+                f"{seat} stays pinned, because it was pinned with --no-start. "
+                f"When the work on its data is finished, run `{pin_cases.unpin_words(seat)}`"
+            )
+            return None
         role = _settled(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)

@@ -138,7 +138,7 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
         raise StillWorking(
             f"{seat} was not pinned: it is not healthy, but it is still running on {node}, "
             "and a pin would not stop it",
-            hint=f"to mount the disk without the service, run `{_repair_words(seat, node)}`. "
+            hint=f"to mount the disk without the service, run `{_repair_words(case, node)}`. "
             f"To keep the service running, run `{_pin_words(seat)}`",
         )
     return None
@@ -149,7 +149,7 @@ def is_for_repair(case: Case, on: str | None) -> bool:
 
     For a healthy service, --on only states where it is expected to be running.
     """
-    if disk_pins.suspends_pause(case.lock):
+    if disk_pins.suspends_pause(case.lock) or disk_pins.blocks_starts(case.lock):
         return True
     if on is None or case.seats > 1:
         return False
@@ -265,6 +265,34 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
     return None
 
 
+def check_can_block_starts(case: Case) -> None:
+    """Raise StillWorking unless this service supports --no-start."""
+    if case.seats > 1:
+        raise StillWorking(
+            f"--no-start does not apply to {case.seat}, which has several seats",
+            hint=f"to keep it stopped on all nodes, run `polity pause {shell_word(split_seat(case.seat)[0])}`",
+        )
+    # Standbys count too: `polity service unblock` of an earlier version would not restore the pause.
+    if outdated := _nodes_without_no_start(case):
+        raise StillWorking(
+            f"{case.seat} cannot be pinned with --no-start: polity is too old on {', '.join(outdated)}",
+            hint="upgrade polity there, or pin without --no-start and stop the units that could start the service",
+        )
+
+
+def _nodes_without_no_start(case: Case) -> list[str]:
+    return sorted(node for node, work in case.supervisors.items() if not work.can_block_starts)
+
+
+def running_despite_no_start(case: Case) -> StillWorking:
+    """Return the error for --no-start on a service that is running and not pinned."""
+    node = str(case.lock.holder)
+    return StillWorking(
+        f"{case.seat} was not pinned: it is running on {node}, and --no-start does not stop it",
+        hint=f"to stop it and keep it stopped, run `{_repair_words(case, node)}`",
+    )
+
+
 def nothing_to_pin(role: str) -> StillWorking:
     return StillWorking(
         f"{role} runs on no node, so there is nothing to pin", hint="`polity status` says why"
@@ -275,9 +303,10 @@ def _pin_words(seat: str) -> str:
     return f"polity pin {shell_word(split_seat(seat)[0])}"
 
 
-def _repair_words(seat: str, node: str) -> str:
-    role, _ = split_seat(seat)
-    return f"polity pause {shell_word(role)} && polity pin {shell_option('--on', node)} {shell_word(role)}"
+def _repair_words(case: Case, node: str) -> str:
+    role, _ = split_seat(case.seat)
+    option = "" if _nodes_without_no_start(case) else " --no-start"
+    return f"polity pause {shell_word(role)} && polity pin {shell_option('--on', node)} {shell_word(role)}{option}"
 
 
 def unpin_words(seat: str) -> str:

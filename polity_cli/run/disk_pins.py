@@ -9,9 +9,14 @@
 
 Every other pin is a transfer, so a disk pin is known by the vacancy that it fills. The mark of request and
 pin says whether they stand in for a pause. Before such a pin ends, the role goes back to the pause.
+
+The mark also says whether the pin blocks all starts (`polity pin --no-start`). An existing pin gets that
+block by a transfer to such a mark, and is a disk pin from then on. No other pin directly follows a pin, so
+the random claim of an ordinary pin is never mistaken for that mark.
 """
 
 from polity_cli.client.session import Session
+from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.tenure import PAUSED, PINNED, Tenure
 from polity_cli.system.clock import Deadline
@@ -19,6 +24,9 @@ from polity_cli.system.clock import Deadline
 # The voters keep these prefixes of claims, so they must not change.
 _AFTER_FAILURE = PINNED + b"f"
 _DURING_PAUSE = PINNED + b"p"
+_NO_START = PINNED + b"F"
+_NO_START_DURING_PAUSE = PINNED + b"P"
+_PAUSE_MARKS = (_DURING_PAUSE, _NO_START_DURING_PAUSE)
 
 
 def is_request(role: Tenure) -> bool:
@@ -26,26 +34,52 @@ def is_request(role: Tenure) -> bool:
 
 
 def is_pause_or_its_request(role: Tenure) -> bool:
-    return role.is_paused or (is_request(role) and role.claim.startswith(_DURING_PAUSE))
+    return role.is_paused or (is_request(role) and role.claim.startswith(_PAUSE_MARKS))
 
 
 def is_disk_pin(lock: Tenure) -> bool:
     is_transfer = lock.claim_before == lock.claim
-    return lock.is_pinned and not is_transfer
+    follows_pin = lock.after[ID_BYTES:].startswith(PINNED)
+    return lock.is_pinned and (follows_pin or not is_transfer)
+
+
+def blocks_starts(lock: Tenure) -> bool:
+    """Return whether this tenure of a work lock is a pin under which no service may start."""
+    return is_disk_pin(lock) and _has_no_start_mark(lock)
+
+
+def _has_no_start_mark(tenure: Tenure) -> bool:
+    return tenure.is_pinned and tenure.claim.startswith((_NO_START, _NO_START_DURING_PAUSE))
+
+
+def no_start_mark(lock: Tenure) -> bytes:
+    """Return the mark that makes this existing pin block all starts."""
+    return _NO_START_DURING_PAUSE if suspends_pause(lock) else _NO_START
 
 
 def suspends_pause(lock: Tenure) -> bool:
-    return is_disk_pin(lock) and lock.claim.startswith(_DURING_PAUSE)
+    return is_disk_pin(lock) and lock.claim.startswith(_PAUSE_MARKS)
 
 
-def mark_after(role: Tenure) -> bytes:
+def mark_after(role: Tenure, *, no_start: bool = False) -> bytes:
     """Return the mark of a request or a pin that follows this tenure of the role."""
+    if no_start or _has_no_start_mark(role):
+        return _NO_START_DURING_PAUSE if is_pause_or_its_request(role) else _NO_START
     return _DURING_PAUSE if is_pause_or_its_request(role) else _AFTER_FAILURE
 
 
-def request(session: Session, seat: str, role: Tenure, node: str, reason: str, deadline: Deadline) -> Outcome:
+def request(
+    session: Session,
+    seat: str,
+    role: Tenure,
+    node: str,
+    reason: str,
+    deadline: Deadline,
+    *,
+    no_start: bool = False,
+) -> Outcome:
     """Propose a request after this tenure of the role. Raises PolityError."""
-    mark = mark_after(role)
+    mark = mark_after(role, no_start=no_start)
     if role.is_vacant:
         return session.elect(seat, as_node=node, mark=mark, reason=reason, deadline=deadline)
     return session.transfer(

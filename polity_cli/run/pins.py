@@ -78,9 +78,11 @@ def refusal(seat: str, found: Pin) -> Pinned:
     )
 
 
-def pin(session: Session, name: str, lock: Tenure, reason: str, deadline: Deadline) -> Outcome:
+def pin(
+    session: Session, name: str, lock: Tenure, reason: str, deadline: Deadline, *, mark: bytes = PINNED
+) -> Outcome:
     """Propose a pin after this tenure of the lock `name`. Raises PolityError."""
-    return _propose_next_term(session, name, lock, logged(reason), deadline, pinned=True)
+    return _propose_next_term(session, name, lock, logged(reason), deadline, mark=mark)
 
 
 def logged(reason: str) -> str:
@@ -106,7 +108,7 @@ def _propose_next_term(
     deadline: Deadline,
     *,
     leased: bool = False,
-    pinned: bool = False,
+    mark: bytes = b"",
 ) -> Outcome:
     """Transfer the lock from its holder to that same node, provided that its term is still that of `lock`."""
     assert lock.holder is not None
@@ -117,7 +119,7 @@ def _propose_next_term(
             term=lock.term,
             anew=True,
             leased=leased,
-            mark=PINNED if pinned else b"",
+            mark=mark,
             reason=reason,
             deadline=deadline,
         )

@@ -74,6 +74,8 @@ def _down_under_pin(node: str, work: WorkReport) -> Iterator[Problem]:
     if work.is_pinned and not progress_of_report(node, work).is_up and not work.without_mount:
         state = "stopped" if work.is_down else "not up"
         text = f"{work.role} is {state} on {node}, and polity starts nothing while it is pinned"
+        if work.blocks_starts:
+            text = f"{work.role} is {state} on {node}, and its pin blocks all starts (--no-start)"
         unpin = f"polity unpin {shell_word(work.role)}"
         hint = f"when the maintenance is over, `{unpin}` starts it, unless it was paused"
         yield Problem(Level.WARNING, ProblemKind.PINNED_DOWN, work.role, text, hint, node)

@@ -50,6 +50,11 @@ class Definition(NamedTuple):
         """The mounts, and the services before them."""
         return [unit for unit in self.units if is_mount(unit) or unit in self.before_mounts]
 
+    @property
+    def servers(self) -> list[str]:
+        """The services that use the data: all except those that a mount may need."""
+        return [unit for unit in self.services if unit not in self.before_mounts]
+
     def mounts_before(self, unit: str) -> list[str]:
         """Return the mounts without which a named unit must not run."""
         return [earlier for earlier in self.units[: self.units.index(unit)] if is_mount(earlier)]

@@ -203,6 +203,12 @@ class WorkReport(NamedTuple):
     """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
     can_pin_disk: bool = False
     """Whether the supervisor knows `run/disk_pins.py`. Any other would start the service."""
+    can_block_starts: bool = False
+    """Whether the supervisor supports `polity pin --no-start`."""
+    blocks_starts: bool = False
+    """Whether such a pin is in effect on the node."""
+    started_by: tuple[str, ...] = ()
+    """Under a pin that allows starts: the other units that can start one of the services."""
     reload_error: str = ""
     version: str = ""
     """Of the supervisor, which may be older than the node's agent."""

@@ -37,9 +37,16 @@ TIMEOUT_S = 60.0
     metavar="NODE",
     help="Mount the disk of a paused or failing service on NODE [default: this node, if possible].",
 )
+@click.option(
+    "--no-start",
+    is_flag=True,
+    help="Block all starts of a stopped service until `polity unpin ROLE`, even `systemctl start`.",
+)
 @reason_option
 @with_options(timeout=TIMEOUT_S)
-def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, options: Options) -> int:
+def pin(
+    roles: tuple[str, ...], is_all: bool, on: str | None, no_start: bool, reason: str, options: Options
+) -> int:
     """Turn off failover for each service ROLE, and keep it on its node until `polity unpin`.
 
     This applies to services added with `polity service add`. While a service is pinned, you can stop and
@@ -52,6 +59,9 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
     failures is pinned in the same way. A pin never stops a service, so --on refuses one that is unhealthy but
     still running.
 
+    Use --no-start for a restore. Without it, any unit with Wants= on the service can start it. You can also
+    add --no-start to an existing pin once you have stopped the service.
+
     If the node dies, no other node takes over until you run `polity service unblock`. A pin survives a
     reboot, after which the services stay stopped until you start them or run `polity unpin`.
     """
@@ -60,7 +70,10 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
         raise BadInput(
             "--all and --on cannot be used together", hint="with --on, specify a role instead of --all"
         )
-    work = Pinning(roles, reason, None if on is None else check_name(on, "node name", MAX_NODE_BYTES))
+    if is_all and no_start:
+        raise BadInput("--all and --no-start cannot be used together", hint="specify a role instead of --all")
+    node_name = None if on is None else check_name(on, "node name", MAX_NODE_BYTES)
+    work = Pinning(roles, reason, node_name, no_start=no_start)
     with open_invocation("pin", options) as invocation:
         work.run(invocation.patience())
         for warning in work.warnings:
@@ -68,12 +81,14 @@ def pin(roles: tuple[str, ...], is_all: bool, on: str | None, reason: str, optio
         lines = [
             f"{seat} is pinned to {node}"
             + (", and its service is not started" if seat in work.disk_pins else "")
+            + ("; all starts are blocked" if seat in work.no_start_pins else "")
             for seat, node in work.nodes.items()
         ]
         data = {
             "outcome": "pinned",
             "pins": pins_data(work.nodes),
             "disk_only": sorted(work.disk_pins),
+            "no_start": sorted(work.no_start_pins),
             "warnings": work.warnings,
             "seconds": invocation.seconds(),
         }

@@ -2,6 +2,7 @@
 
 import click
 
+from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
@@ -21,7 +22,9 @@ from polity_cli.maintenance.pin import Unpinning
     example="polity unpin --all",
 )
 @click.argument("roles", nargs=-1, metavar="[ROLE]...")
-@click.option("--all", "is_all", is_flag=True, help="Unpin all pinned services.")
+@click.option(
+    "--all", "is_all", is_flag=True, help="Unpin all services, except those pinned with --no-start."
+)
 @with_options(timeout=TIMEOUT_S)
 def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     """Undo `polity pin`, and turn failover back on.
@@ -36,10 +39,13 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     work = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
         work.run(invocation.patience())
+        for warning in work.warnings:
+            terminal.say(f"warning: {warning}")
         lines = [
             f"{seat} is no longer pinned to {node}" + (", and is paused again" if seat in work.paused else "")
             for seat, node in work.nodes.items()
         ]
         outcome = "unpinned" if lines else "not_pinned"
         data = {"outcome": outcome, "pins": pins_data(work.nodes), "seconds": invocation.seconds()}
-        return invocation.report(Answer(data, "\n".join(lines) or "nothing was pinned"))
+        nothing = "nothing was unpinned" if work.warnings else "nothing was pinned"
+        return invocation.report(Answer(data, "\n".join(lines) or nothing))

@@ -34,6 +34,7 @@ from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.guards.package_upgrades import upgrade_risks
+from polity_cli.units.members import starters
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import (
     admission,
@@ -239,6 +240,8 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
     for state in states.values():
         for caveat in inspection.caveats(definition, state):
             terminal.say(f"warning: {caveat}")
+    for warning in starters.warnings(definition):
+        terminal.say(f"warning: {warning}")
     what_stays = neighbours.advice_on_what_stays(definition, states, options)
     upgrades = [(risk.text, risk.hint) for risk in upgrade_risks(states)]
     for problem, hint in (*what_stays, *upgrades, *advice_on_pauses(definition)):

@@ -35,6 +35,8 @@ class ResourceRequest(NamedTuple):
     # For RUN
     turns: frozenset[str] | None = None
     """The named units that anybody may start. None leaves that as it is."""
+    blocks_starts: bool = False
+    """Whether only the layers of the disk may start, regardless of `turns`."""
     starts: tuple[Start, ...] = ()
     crashed: str = ""
     """A unit whose restart in place is to be counted."""

@@ -56,6 +56,8 @@ class _ResourceGoalPeriod:
         """Is set, and replaced, whenever the supervisor asks for something."""
         self.starts: deque[Start] = deque()
         self.turns: frozenset[str] | None = None
+        self.blocks_starts: bool | None = None
+        """None until the permit has been set up."""
         self.refusals: dict[str, str] = {}
         self.finding = _MemberFinding()
         self.asked_s = monotonic()
@@ -116,8 +118,10 @@ class Group:
     def apply(self, wish: ResourceRequest, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
         if wish.duty is not self._shift.wish.duty:
-            self._begin_shift(wish, environment)
+            self._begin_shift(wish)
         shift = self._shift
+        if wish.duty is ResourceGoal.RUN and wish.blocks_starts != shift.blocks_starts:
+            self._set_permit(environment, blocks_starts=wish.blocks_starts)
         has_new_remains = wish.remains not in ("", shift.wish.remains)
         if wish.turns is not None:
             shift.wish = wish
@@ -160,9 +164,9 @@ class Group:
             else:
                 os.unlink(self._tie.stopped_file)
 
-    def _begin_shift(self, wish: ResourceRequest, environment: Mapping[str, str]) -> None:
+    def _begin_shift(self, wish: ResourceRequest) -> None:
         if wish.duty is ResourceGoal.RUN:
-            self._give_permit(environment)
+            self._prepare_term()
         earlier = self._shift
         self._shift = _ResourceGoalPeriod(wish)
         earlier.over.set()
@@ -192,7 +196,7 @@ class Group:
         )
         shift.removal.gone.add_done_callback(self._wake)
 
-    def _give_permit(self, environment: Mapping[str, str]) -> None:
+    def _prepare_term(self) -> None:
         members = self._members
         if not os.path.exists(self._tie.permit):  # otherwise this process has inherited a term
             members.begin_term()
@@ -200,9 +204,25 @@ class Group:
             self._restarts.clear()
             for unit in members.definition.units:
                 members.set_turn(unit, may_start=False)
-        files.replace(self._tie.permit, _environment_file(environment), 0o644)
+
+    def _set_permit(self, environment: Mapping[str, str], *, blocks_starts: bool) -> None:
+        """Allow the units to start, or only the layers of the disk. Raises OSError."""
+        definition = self._members.definition
+        shift = self._shift
+        if blocks_starts and not definition.disk_layers:  # the permit is the first service's only condition
+            _unlink(self._tie.permit)
+        else:
+            files.replace(self._tie.permit, _environment_file(environment), 0o644)
+        shift.blocks_starts = blocks_starts
+        if blocks_starts:
+            for unit in definition.servers:
+                self._members.set_turn(unit, may_start=False)
+            shift.turns = None
+            self.look_again()  # a service may have started since the latest snapshot
 
     def _set_turns(self, shift: _ResourceGoalPeriod, turns: frozenset[str]) -> None:
+        if shift.blocks_starts:
+            turns = turns.difference(self._members.definition.servers)
         if turns == shift.turns:
             return
         shift.turns = None

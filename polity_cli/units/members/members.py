@@ -14,7 +14,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import ActiveState, State
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members import cgroup, login_sessions, parts, stop_commands
+from polity_cli.units.members import cgroup, login_sessions, parts, starters, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.interface import MemberKind, related
@@ -35,6 +35,7 @@ _PROPERTIES = (
     *("ExecStartPre", "ExecStartPost", "ExecMainStartTimestampMonotonic", "InvocationID", "ConditionResult"),
     *("ExecStart", "User", "Environment", "InactiveEnterTimestampMonotonic", *stop_commands.PROPERTIES),
     *parts.PROPERTIES,
+    *starters.PROPERTIES,
     *login_sessions.PROPERTIES,
 )
 

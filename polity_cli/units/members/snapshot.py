@@ -90,8 +90,7 @@ class UnitSnapshot(NamedTuple):
     @property
     def running_service(self) -> str:
         """The first service after the mounts that is not at rest, or ""."""
-        later = [unit for unit in self.definition.services if unit not in self.definition.disk_layers]
-        return next((unit for unit in later if not self._is_at_rest(unit)), "")
+        return next((unit for unit in self.definition.servers if not self._is_at_rest(unit)), "")
 
     @property
     def is_stopped(self) -> bool:

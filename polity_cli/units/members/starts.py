@@ -4,6 +4,8 @@
 - No mount starts over a service that comes after it.
 - Under a pin nothing is judged, and only a person's start starts anything. But a term that begins under a
   disk pin tries each layer of the disk once.
+- A term that begins under a pin ignores the starts that the boot or the mounts have caused.
+- After a pin, a stopped service stays stopped while a job of `--with` runs, which may be a cold backup.
 - A clean stop of a service ends the term, but only once no job of `--with` runs.
 
 All that polity remembers is in `StartProgress`, so a first start, an adoption, a replacement of the
@@ -17,6 +19,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from polity_cli.system.systemd import ActiveState, is_down
+from polity_cli.units.definition import Definition
 from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start
 from polity_cli.units.members.judge import (
     UnitEnding,
@@ -37,6 +40,8 @@ from polity_cli.units.members.states import (
 )
 
 _RESTART = ("restart",)
+CANCEL = ("stop", "--job-mode=ignore-dependencies")
+"""For a unit that is down, this replaces its queued start and affects no other unit."""
 _INSTANT_S = 5e-7
 """systemd counts microseconds."""
 _MOST_OWN_RESTARTS = 2
@@ -52,6 +57,8 @@ class Stage(StrEnum):
     """polity has yet to start the unit."""
     WANTED = "wanted"
     """The same, in spite of a pin."""
+    DEFERRED = "deferred"
+    """A pin has ended. The unit becomes due unless it is stopped while a job of `--with` runs."""
     STARTED = "started"
     CRASHED = "crashed"
     """The unit waits for a restart in place, which is counted already."""
@@ -69,6 +76,8 @@ class StartProgress(NamedTuple):
     """The followers that one snapshot has found ended. It is not atomic, so a second one must agree."""
     own_restarts: Mapping[str, int] = MappingProxyType({})
     """systemd's count for each follower, when that last ran steadily."""
+    is_preparing_pin: bool = False
+    """Whether the term began under a pin, and starts are still blocked because they may be automatic."""
 
     @staticmethod
     def all_due(units: Iterable[str], now_s: float) -> "StartProgress":
@@ -91,7 +100,7 @@ class StartStep(NamedTuple):
 
 def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Return what to do after a current snapshot, without a pin."""
-    step = _accept(progress, snapshot)
+    step = _accept(_end_deferrals(progress, snapshot), snapshot)
     if not step.wish.starts:
         step = _judge(step.progress, snapshot, facts)
     due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(snapshot.states[unit])]
@@ -113,7 +122,9 @@ def stopped_s(progress: StartProgress, snapshot: UnitSnapshot) -> float:
 
 def is_stopped_for_job(progress: StartProgress, snapshot: UnitSnapshot) -> bool:
     """Return whether a service is stopped while a job of `--with` runs, as for a cold backup."""
-    return snapshot.job_until_s == inf and bool(_stopped_services(progress, snapshot))
+    if snapshot.job_until_s < inf:
+        return False
+    return bool(progress.with_stage(Stage.DEFERRED) or _stopped_services(progress, snapshot))
 
 
 def _stopped_services(progress: StartProgress, snapshot: UnitSnapshot) -> list[str]:
@@ -124,7 +135,7 @@ def _stopped_services(progress: StartProgress, snapshot: UnitSnapshot) -> list[s
     for unit, job in snapshot.jobs.items():
         if (
             job == "stop"
-            and progress.marks[unit].stage is not Stage.DUE
+            and progress.marks[unit].stage not in (Stage.DUE, Stage.DEFERRED)
             and unit not in snapshot.failed_needs
         ):
             stopped.append(unit)
@@ -144,6 +155,21 @@ def _starting(progress: StartProgress, start: Start, since_s: float) -> StartSte
 
 
 # Without a pin
+
+
+def after_pin(definition: Definition, now_s: float) -> StartProgress:
+    """Return the progress with which the units are started and judged again when a pin ends."""
+    progress = StartProgress.all_due(definition.units, now_s)
+    for unit in definition.servers:
+        progress = progress.marked(unit, Stage.DEFERRED, now_s)
+    return progress
+
+
+def _end_deferrals(progress: StartProgress, snapshot: UnitSnapshot) -> StartProgress:
+    for unit in progress.with_stage(Stage.DEFERRED):
+        if snapshot.job_until_s < inf or snapshot.has_crashed(unit):
+            progress = progress.marked(unit, Stage.DUE, progress.marks[unit].since_s)
+    return progress
 
 
 def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
@@ -268,6 +294,8 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
     """Start the first unit that is not up, unless it is busy."""
     for unit, mark in progress.marks.items():
         state = snapshot.states[unit]
+        if mark.stage is Stage.DEFERRED:
+            break
         if mark.stage is Stage.STARTED:
             if is_up(state):
                 continue
@@ -284,17 +312,48 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
 # Under a pin
 
 
-def next_pinned_step(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:
+def next_pinned_step(
+    progress: StartProgress, snapshot: UnitSnapshot, now_s: float, *, blocks_starts: bool = False
+) -> StartStep:
     """Complete a person's start that systemd cannot. A unit is STARTED only while polity's own job lasts."""
     for unit, mark in progress.marks.items():
         state = snapshot.states[unit]
         if mark.stage not in (Stage.DUE, Stage.WANTED) and not state["Job"]:
             progress = progress.marked(unit, Stage.DUE, max(mark.since_s, time_of(state, "Condition")))
+    if blocks_starts or progress.is_preparing_pin:
+        progress = _forget_skipped_starts(progress, snapshot)
     step = _start_wanted(progress, snapshot, now_s)
+    if progress.is_preparing_pin:
+        return _with_turns(_prepare_pin(step, snapshot), snapshot)
     for unit in progress.with_stage(Stage.DUE):
         if not step.wish.starts:
             step = _complete_start(unit, step.progress, snapshot, now_s)
     return _with_turns(step, snapshot)
+
+
+def _forget_skipped_starts(progress: StartProgress, snapshot: UnitSnapshot) -> StartProgress:
+    """Keep `_complete_start` from repeating the starts that were blocked."""
+    for unit in snapshot.definition.servers:
+        asked_s = time_of(snapshot.states[unit], "Condition")
+        progress = progress.marked(unit, Stage.DUE, max(progress.marks[unit].since_s, asked_s))
+    return progress
+
+
+def _prepare_pin(step: StartStep, snapshot: UnitSnapshot) -> StartStep:
+    """Wait for the layers of the disk, cancel the queued starts, and only then allow new ones.
+
+    A boot queues the start of an enabled service, which can wait for minutes behind a slow unit.
+    """
+    progress = step.progress
+    if any(mark.stage is not Stage.DUE for mark in progress.marks.values()):
+        return step
+    cancellations = []
+    for server in snapshot.definition.servers:
+        for name in (server, *snapshot.followers_of(server)):
+            if is_down(snapshot.states[name]) and snapshot.states[name]["Job"]:
+                cancellations.append(Start(name, CANCEL))
+    wish = ResourceRequest(ResourceGoal.RUN, starts=tuple(cancellations))
+    return StartStep(progress._replace(is_preparing_pin=bool(cancellations)), wish)
 
 
 def _start_wanted(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:

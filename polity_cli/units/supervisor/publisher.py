@@ -14,6 +14,7 @@ from polity_cli.run.unfit import UnfitStandby
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.units.members.starters import direct_starters
 from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.node import NodeParts
@@ -31,7 +32,13 @@ class StatusPublisher:
     def __init__(self, node: NodeParts) -> None:
         definition = node.definition
         self.reporter = Reporter(node.client, node.job, definition.members, definition.fence_kind)
-        self.reporter.describe(can_reload=True, can_pin_disk=True, version=__version__, options=node.options)
+        self.reporter.describe(
+            can_reload=True,
+            can_pin_disk=True,
+            can_block_starts=True,
+            version=__version__,
+            options=node.options,
+        )
         self._node = node
         self._unfit = UnfitStandby(Frontend())
         self._has_withdrawn = False
@@ -87,10 +94,21 @@ class StatusPublisher:
         if is_at_work and self._record is not None and self._record.mode not in _AT_WORK:
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # the wait was no part of the start
+        elif is_at_work and showing.phase is Phase.STARTING and self._ends_maintenance(decision):
+            role, _ = facts.leases
+            self.reporter.tell(Phase.STARTING, term=role.tenure.term)
         if self._showing.phase is Phase.UP and showing.phase is Phase.STARTING:
             logger.info("%s does not count as up: %s", facts.job.role, showing.why)
         if showing.phase is not None:
             self.reporter.tell(showing.phase, "" if is_at_work else showing.why)
+
+    def _ends_maintenance(self, decision: Decision) -> bool:
+        """Return whether a pin or a deliberate stop ends now. That time does not count as a slow start."""
+        last = self._record
+        if last is None:
+            return False
+        ends_pin = last.mode is Mode.PINNED and decision.state.mode is Mode.RUNNING
+        return ends_pin or (last.is_down and not decision.showing.is_down)
 
     def _report_end(self, decision: Decision, facts: Facts) -> None:
         stopping = decision.state.stopping
@@ -181,7 +199,11 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "running_service": snapshot.running_service if is_pinned and snapshot else "",
         "lacks_address": is_pinned and not facts.members.are_addresses_set,
         "is_down": decision.showing.is_down,
+        "blocks_starts": is_pinned and decision.state.blocks_starts,
+        "started_by": (),
     }
+    if is_pinned and snapshot and not decision.state.blocks_starts:
+        fields["started_by"] = direct_starters(facts.definition, snapshot.states)
     if facts.role.lease is not None:
         fields["term"] = facts.role.lease.tenure.term
     return fields

@@ -60,6 +60,8 @@ class RuleState(NamedTuple):
     """By systemd's clock. A person has stopped a service, and only a later start undoes that. Else 0."""
     lock_term: int = 0
     """The latest term of the work lock whose pin, or lack of a pin, is in force."""
+    blocks_starts: bool = False
+    """Whether a pin with --no-start is in effect."""
     suspends_pause: bool = False
     """Whether the latest pin stands in for a pause."""
 

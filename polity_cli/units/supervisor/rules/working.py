@@ -40,6 +40,7 @@ def begin(state: RuleState, facts: Facts) -> Transition:
     now_s = facts.members.now_s
     progress = state.progress if facts.adoption else StartProgress.all_due(facts.definition.units, now_s)
     deed = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
+    progress = progress._replace(is_preparing_pin=lock.tenure.is_pinned and not facts.adoption)
     if disk_pins.is_disk_pin(lock.tenure):
         deed = "starts only the layers of its disk, because it is pinned"
         for unit in facts.definition.disk_layers:
@@ -104,8 +105,12 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
     if transition := _loss_or_end(state, facts):
         return transition
+    begins_block = disk_pins.blocks_starts(lock.tenure) and not state.blocks_starts
     if lock.tenure.is_pinned:
-        state = state._replace(suspends_pause=disk_pins.suspends_pause(lock.tenure))
+        state = state._replace(
+            suspends_pause=disk_pins.suspends_pause(lock.tenure),
+            blocks_starts=disk_pins.blocks_starts(lock.tenure),
+        )
     elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
         # This stop needs no deadline, because the lock still cannot lapse.
         remark = LogLine(INFO, f"{role.name} is pinned no longer, and returns to its pause")
@@ -114,16 +119,23 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     if _may_unpin(role, lock):
         timers = timers._replace(fence_s=lock.deadline_s)
         if facts.timers.is_armed:
-            due = state._replace(progress=StartProgress.all_due(facts.definition.units, facts.members.now_s))
+            due = state._replace(
+                progress=starts.after_pin(facts.definition, facts.members.now_s), blocks_starts=False
+            )
             why = "has a deadline again, because a quorum has shown the end of the pin"
             return Transition(Mode.RUNNING, due, why, (LogLine(INFO, f"{role.name} is pinned no longer"),))
     step = StartStep(state.progress)
     if facts.members.snapshot is not None and facts.members.is_current:
-        step = starts.next_pinned_step(state.progress, facts.members.snapshot, facts.members.now_s)
+        step = starts.next_pinned_step(
+            state.progress, facts.members.snapshot, facts.members.now_s, blocks_starts=state.blocks_starts
+        )
+    if state.blocks_starts or step.progress.is_preparing_pin:
+        step = step._replace(wish=step.wish._replace(blocks_starts=True, looks_again=begins_block))
     if _may_unpin(role, lock) and facts.timers.wanted != timers:
         # An earlier snapshot could show a unit as running that a person has stopped under the pin.
         step = step._replace(wish=step.wish._replace(looks_again=True))
-    decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned)
+    # Only a snapshot from after the block proves that no service has started.
+    decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block)
     if lock.tenure.is_pinned:
         decision = decision.with_errand(BackgroundTask.READ_PIN)
     if role.other_tenure and not role.other_tenure.is_paused:
@@ -206,7 +218,7 @@ def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Supervisor
     snapshot = facts.members.snapshot
     text = f"runs {facts.definition.text} for {role.text}"
     if state.mode is Mode.PINNED:
-        text += ", pinned"
+        text += ", pinned with --no-start" if state.blocks_starts else ", pinned"
     unseen = next(iter(facts.definition.disk_layers), "")
     if not facts.has_storage:
         return SupervisorStatus(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
@@ -246,6 +258,8 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
     if facts.pending is None or not facts.members.is_current or wish.starts or wish.looks_again:
         return decision
     state = decision.state
+    if state.progress.is_preparing_pin:
+        return decision
     order, _, error = facts.pending
     if not isinstance(order, Replace):
         cause = "the tie is being removed"
