@@ -23,6 +23,8 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import slot_at
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.units.members import starters
+from polity_cli.units.tie import tie_of_role
 from polity_cli.wire.report import WorkReport
 from polity_cli.wire.ties import ties_by_role
 
@@ -101,6 +103,9 @@ def check_node(job: JobDefinition, settings: Settings, tied: Container[str], war
             f"this machine already has a job {job.role} for another namespace or another Serf agent",
             hint="choose another name, or first use `polity job remove`",
         )
+    if job.with_service and (service := tie_of_role(job.with_service)):
+        for warning in starters.warnings(service.definition()):
+            warn(warning)
 
 
 def _check_timer(schedule: Schedule) -> None:

@@ -270,13 +270,13 @@ def check_can_block_starts(case: Case) -> None:
     if case.seats > 1:
         raise StillWorking(
             f"--no-start does not apply to {case.seat}, which has several seats",
-            hint=f"to keep it stopped on all nodes, run `polity pause {shell_word(split_seat(case.seat)[0])}`",
+            hint=f"to stop it on all nodes, run `polity pause {shell_word(split_seat(case.seat)[0])}`",
         )
     # Standbys count too: `polity service unblock` of an earlier version would not restore the pause.
     if outdated := _nodes_without_no_start(case):
         raise StillWorking(
             f"{case.seat} cannot be pinned with --no-start: polity is too old on {', '.join(outdated)}",
-            hint="upgrade polity there, or pin without --no-start and stop the units that could start the service",
+            hint="upgrade polity there, or pin without --no-start and stop the units that want it",
         )
 
 
@@ -306,7 +306,8 @@ def _pin_words(seat: str) -> str:
 def _repair_words(case: Case, node: str) -> str:
     role, _ = split_seat(case.seat)
     option = "" if _nodes_without_no_start(case) else " --no-start"
-    return f"polity pause {shell_word(role)} && polity pin {shell_option('--on', node)} {shell_word(role)}{option}"
+    word = shell_word(role)
+    return f"polity pause {word} && polity pin {shell_option('--on', node)} {word}{option}"
 
 
 def unpin_words(seat: str) -> str:

@@ -425,6 +425,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "pin": (
         Key("outcome", "pinned"),
         Key("pins", "[pinned seat]"),
+        _more("no_start", "[text]", "the roles whose pin blocks all starts"),
         _more("disk_only", "[text]", "the named roles whose disk is mounted with no service running"),
         _more("warnings", "[text]", "for example, that a service is still running, or is not pinned"),
         _SECONDS,

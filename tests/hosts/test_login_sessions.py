@@ -106,6 +106,11 @@ def test_sessions_are_watched_and_ended_with_their_services(host):
     host.do(f"kill -9 {daemon}")
     wait_for(lambda: workers(host, "script") - {daemon}, 60, "the restart", seen=host.log)
 
+    earlier = workers(host, "pam")
+    host.do("systemctl restart pam")
+    assert not earlier & workers(host, "pam")
+    await_workers(host, "pam")
+
     kill_supervisor(host, "script")
     wait_for(lambda: not workers(host, "pam") | workers(host, "script"), 30, "the workers to end")
     assert workers(host, "person")

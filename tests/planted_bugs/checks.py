@@ -21,7 +21,7 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
-from tests.simulation.runs import double_mounts, reserved, ties
+from tests.simulation.runs import double_mounts, reserved, stops, ties
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
@@ -167,6 +167,13 @@ class TiedRuns(Runs):
 
     def play(self) -> None:
         ties.play(self.schedule)
+
+
+class StopRuns(Runs):
+    """Simulates a script in which a service must stop, or must stay stopped."""
+
+    def play(self) -> None:
+        stops.play(self.schedule)
 
 
 class DoubleMountRuns(Runs):

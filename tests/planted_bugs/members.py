@@ -1,17 +1,21 @@
-"""A bug for each claim about the members. Random schedules must find them, so none has a scenario."""
+"""A bug for each claim about the members. Most must be found by random schedules."""
 
 import os
+from math import inf
 
 from polity_cli.units import job_lock
-from polity_cli.units.members import disk_jobs, starts
+from polity_cli.units.members import disk_jobs, judge, removal, starts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
+from polity_cli.units.members.login_sessions import LeftoverWorkers
 from polity_cli.units.members.snapshot import UnitSnapshot
+from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import changes, deadlines, request_rules
-from tests.planted_bugs.checks import RandomTies
-from tests.planted_bugs.decisions import alter_facts
+from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules
+from tests.planted_bugs.checks import RandomTies, StopRuns
+from tests.planted_bugs.decisions import alter_decisions, alter_facts
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs import stops
 from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs
 from tests.simulation.runs.ties import draw_change
 
@@ -96,3 +100,57 @@ def a_cold_backup_moves_the_role(patch):
 @bug(RandomTies("M6", first=16, most=40, draw=draw_backups))
 def a_short_job_leaves_no_trace(patch):
     patch.setattr(job_lock, "_leave", os.close)
+
+
+@bug(StopRuns(stops.draw_failure(0), "K1"))
+def a_failed_service_may_stop_for_ever(patch):
+    patch.setattr(ending, "FAILED_STOP_S", inf)
+
+
+@bug(StopRuns(stops.draw_planned_stop(0), "K2"))
+def a_planned_stop_gets_the_default_timeout(patch):
+    patch.setattr(ending, "_default_timeout_s", lambda *_: ending.FAILED_STOP_S)
+
+
+@bug(StopRuns(stops.draw_failure(1), "K2"))
+def the_default_timeout_overrides_a_longer_one(patch):
+    patch.setattr(removal, "has_no_stop_timeout", lambda _: True)
+
+
+@bug(StopRuns(stops.draw_restore(0), "K3"))
+def a_pin_only_claims_to_block_starts(patch):
+    def unblocked(decision, _):
+        return decision._replace(members=decision.members._replace(blocks_starts=False))
+
+    alter_decisions(patch, Mode.PINNED, unblocked)
+
+
+@bug(StopRuns(stops.draw_boot(0), "K3"))
+def a_start_that_the_boot_has_queued_survives(patch):
+    def without_cancelling(step, _):
+        return step._replace(progress=step.progress._replace(is_preparing_pin=False))
+
+    patch.setattr(starts, "_prepare_pin", without_cancelling)
+
+
+@bug(StopRuns(stops.draw_backup(0), "K3"))
+def an_unpin_starts_the_server_during_a_cold_backup(patch):
+    def all_due(definition, now_s):
+        return starts.StartProgress.all_due(definition.units, now_s)
+
+    patch.setattr(starts, "after_pin", all_due)
+
+
+@bug(StopRuns(stops.draw_backup(0), "K4"))
+def a_cold_backup_counts_as_a_slow_start(patch):
+    patch.setattr(StatusPublisher, "_ends_maintenance", lambda *_: False)
+
+
+@bug(StopRuns(stops.draw_workers(0), "K5"))
+def a_restart_leaves_the_workers_in_login_sessions(patch):
+    patch.setattr(LeftoverWorkers, "stop", lambda *_: False)
+
+
+@bug(StopRuns(stops.draw_bound_unit(0), "K6"))
+def a_bound_unit_that_fails_to_stop_has_crashed(patch):
+    patch.setattr(judge, "was_stopped_on_request", lambda _: False)

@@ -347,11 +347,11 @@ def _prepare_pin(step: StartStep, snapshot: UnitSnapshot) -> StartStep:
     progress = step.progress
     if any(mark.stage is not Stage.DUE for mark in progress.marks.values()):
         return step
-    cancellations = []
+    names = set(snapshot.definition.servers)
     for server in snapshot.definition.servers:
-        for name in (server, *snapshot.followers_of(server)):
-            if is_down(snapshot.states[name]) and snapshot.states[name]["Job"]:
-                cancellations.append(Start(name, CANCEL))
+        names.update(snapshot.followers_of(server))
+    queued = [name for name, state in snapshot.states.items() if is_down(state) and state["Job"]]
+    cancellations = [Start(name, CANCEL) for name in queued if name in names]
     wish = ResourceRequest(ResourceGoal.RUN, starts=tuple(cancellations))
     return StartStep(progress._replace(is_preparing_pin=bool(cancellations)), wish)
 

@@ -11,6 +11,7 @@ from signal import SIGKILL
 from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
+from polity_cli.units.members.starts import CANCEL
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 from tests.simulation.runs.process import current
 from tests.simulation.runs.tied.disk_job import DiskJob
@@ -169,7 +170,8 @@ class Machine:
         """Run `systemctl` or `docker`. Request and answer each take time, in which the units may change."""
         way_s = self._world.script.systemctl_s / 2
         self._sleep_until(self._net.now_s + way_s)
-        if words[1] == "stop":
+        is_cancellation = words[1:3] == CANCEL and self.systemd.units[words[-1]].is_down
+        if words[1] == "stop" and not is_cancellation:
             self._note_stop()
         elif words[1] == "start":
             self.judge.on_start_by_supervisor(self.systemd.units[words[-1]])

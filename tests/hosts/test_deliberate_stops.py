@@ -1,0 +1,117 @@
+"""Restores and stops of bound units, on one host with systemd."""
+
+import time
+
+import pytest
+
+from tests.hosts.hosts import set_up, wait_for
+from tests.hosts.machine import Site, obstacle
+from tests.hosts.services import SLEEPS, answer
+from tests.support.needs import demand
+from tests.support.releases import exported
+
+pytestmark = pytest.mark.slow
+
+BEFORE_NO_START = "6dbe0d46"
+LIKE_JAVA = """ExecStart=sh -c 'trap "exit 143" TERM; sleep infinity & wait'"""
+BOUND_UNITS = {
+    "java": LIKE_JAVA,
+    "starting": f"Type=notify\nTimeoutStartSec=infinity\n{LIKE_JAVA}",
+    "deaf": """TimeoutStopSec=1\nExecStart=sh -c 'trap "" TERM; sleep infinity'""",
+    "restarting": "Restart=always\nRestartSec=1h\nExecStart=sleep 0.5",
+    "oneshot": "Type=oneshot\nRemainAfterExit=yes\nExecStart=true\nExecStop=test -e /run/may-stop",
+}
+
+
+@pytest.fixture(scope="module")
+def site():
+    demand(obstacle())
+    with Site(1) as site:
+        set_up(site, "--expect=1")
+        yield site
+
+
+def install(host, name, text):
+    host.install(f"/etc/systemd/system/{name}", text)
+
+
+def is_active(host, unit):
+    return host.property(unit, "ActiveState") == "active"
+
+
+def test_stopping_bound_units_keeps_the_role_but_a_crash_does_not(site):
+    host = site["db1"]
+    names = " ".join(f"{name}.service" for name in BOUND_UNITS)
+    install(host, "main.service", f"[Unit]\nWants={names}\n{SLEEPS}")
+    for name, settings in BOUND_UNITS.items():
+        install(
+            host,
+            f"{name}.service",
+            f"[Unit]\nBindsTo=main.service\nAfter=main.service\n[Service]\n{settings}\n",
+        )
+    host.do("polity service add main --timeout 3")
+    wait_for(
+        lambda: host.property("restarting", "SubState") == "auto-restart", 60, "the units", seen=host.log
+    )
+    pid = host.property("main", "MainPID")
+
+    host.do(f"systemctl stop {names}")
+    time.sleep(3)
+    assert host.property("main", "MainPID") == pid, host.log()
+
+    host.do("touch /run/may-stop; systemctl start java; systemctl kill --signal=KILL java")
+    wait_for(lambda: "java.service has failed" in host.do("polity log main"), 60, "the crash", seen=host.log)
+
+
+def test_only_a_pin_with_no_start_blocks_other_units(site):
+    host = site["db1"]
+    install(host, "db.service", SLEEPS)
+    install(host, "app.service", f"[Unit]\nWants=db.service\n{SLEEPS}")
+    assert "app.service can start db.service" in host.do("systemctl start app; polity service add db 2>&1")
+    assert "app.service can start" in host.do("polity job add copy --at '0 3 29 2 *' --with db -- true 2>&1")
+    refused = host.run("polity pin db --no-start")
+    assert refused.returncode == 3
+    assert "polity pause db" in refused.stderr
+
+    assert "app.service can start db" in host.do("polity pause db; polity pin db 2>&1")
+    host.do("systemctl start db")
+    assert is_active(host, "db")
+    assert host.run("polity pin db --no-start").returncode == 3
+
+    host.do("systemctl stop db")
+    assert answer(host, "pin db --no-start")["no_start"] == ["db"]
+    assert "db stays pinned" in host.do("polity unpin --all 2>&1")
+    assert host.run("polity resume db").returncode == 3
+    host.do("systemctl restart app; systemctl start db")
+    assert "blocks all starts" in host.run("polity status").stdout
+    assert not is_active(host, "db")
+
+    assert "paused again" in host.do("polity unpin db")
+    host.do("polity resume db")
+    wait_for(lambda: is_active(host, "db"), 60, "the server", seen=host.log)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(300)
+def test_the_pin_of_an_earlier_supervisor_can_block_starts_after_the_upgrade(site):
+    host = site["db1"]
+    link = site.shared / "earlier"
+    link.symlink_to(exported(BEFORE_NO_START, site.shared).name)
+    earlier = "PYTHONPATH=/run/shared/earlier"
+    install(host, "polity-service@shop.service.d/earlier.conf", f"[Service]\nEnvironment={earlier}\n")
+    install(host, "shop.service", SLEEPS)
+    install(host, "var-data.mount", "[Mount]\nWhat=tmpfs\nWhere=/var/data\nType=tmpfs\n")
+    host.do(f"{earlier} polity service add var-data.mount shop --fence manual --timeout 60", timeout_s=90)
+    host.do(f"export {earlier}; polity pause shop; polity pin shop; touch /var/data/restored")
+    assert "too old on db1" in host.run("polity pin shop --no-start").stderr
+
+    link.rename(site.shared / "previous")
+    host.do("polity service reload")
+    assert answer(host, "pin shop")["disk_only"] == ["shop"]
+    host.do("systemctl start shop; systemctl is-active shop; systemctl stop shop")
+    host.do("polity pin shop --no-start; systemctl start shop; test -e /var/data/restored")
+    assert not is_active(host, "shop")
+
+    host.do("PYTHONPATH=/run/shared/previous polity unpin shop")
+    wait_for(lambda: "shop is paused" in host.do("polity roles"), 60, "the pause", seen=host.log)
+    assert not is_active(host, "shop")

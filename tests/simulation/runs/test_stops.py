@@ -1,0 +1,25 @@
+"""The claims K1 to K6 of `stops.py`."""
+
+import pytest
+
+from tests.simulation.runs import stops
+
+pytestmark = pytest.mark.slow
+SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in (0, 2, 3, 4, 5))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(
+    "draw",
+    [
+        stops.draw_failure,
+        stops.draw_planned_stop,
+        stops.draw_restore,
+        stops.draw_boot,
+        stops.draw_backup,
+        stops.draw_workers,
+        stops.draw_bound_unit,
+    ],
+)
+def test_services_stop_and_stay_stopped(draw, seed):
+    assert not stops.play(draw(seed)).resets
