@@ -20,7 +20,12 @@ from polity_cli.units.definition import is_mount
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.states import has_main_ended_first, has_no_stop_timeout, time_of, was_main_killed
+from polity_cli.units.members.states import (
+    has_main_ended_first,
+    has_no_stop_timeout,
+    time_of,
+    was_main_killed,
+)
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.members.unit_watcher import pause_since
 
