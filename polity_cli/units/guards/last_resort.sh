@@ -6,7 +6,7 @@
 #
 # Names of units and of their groups have no blanks, and are split into words on purpose.
 # find_sessions.sh is prepended to this script.
-# shellcheck disable=SC2086,SC2154
+# shellcheck disable=SC2034,SC2086,SC2154
 set -f
 folder=$1
 kill_grace=$2
