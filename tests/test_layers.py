@@ -96,7 +96,7 @@ def violations(package, source):
 )
 def test_a_package_imports_only_from_packages_below_it(path):
     package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
-    if package == "run" and path.read_text().startswith('"""The former name of'):
+    if package == "run" and path.name in ("hold.py", "standby.py"):
         package = "edges"
     assert violations("cli" if package == "__main__" else package, path.read_text()) == []
 

@@ -67,7 +67,7 @@ def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, conf
         (None, "polity.toml"),
         ('rpc_auth_file = "missing-token"', "missing-token"),
         ('namespace = "polty"', "namespace cannot be changed"),
-        ('state_dir = "elsewhere"', "another state_dir"),
+        ('state_dir = "elsewhere"', "state_dir cannot be changed"),
         ('rpc_addr = "127.0.0.1:7337"', "no Serf agent at 127.0.0.1:7337"),
     ],
     ids=["syntax", "no file", "no token", "namespace", "state_dir", "rpc_addr"],
