@@ -1,16 +1,17 @@
-"""Reads and changes pins. A pin keeps the work of a tie on its node, whatever happens.
+"""Reads and changes pins. A pin keeps a managed service on its current node, whatever happens.
 
-A pin is a tenure of the work lock that needs no lease, so no other node takes the lock over. Each step is a
-transfer from the holder to itself, guarded by the term. None releases the earlier tenure or notes its end.
+A pin is a tenure of the work lock that needs no lease, so no other node can take the lock over. Each of the
+following steps is a transfer from the holder to itself, conditional on the term. None of them marks the
+previous tenure as released or records that its work has stopped.
 
-| step       | taken by   | the new tenure          | when the holder learns that it was chosen       |
-| ---------- | ---------- | ----------------------- | ----------------------------------------------- |
-| `pin`      | any node   | marked, without a lease | it drops its deadline, and disarms              |
-| `unpin`    | any node   | without a lease         | it confirms a lease, takes a deadline, and arms |
-| afterwards | the holder | with a lease            | it renews that lease                            |
+1. `pin`, from any node, creates a marked tenure without a lease. When the holder learns that it was chosen,
+   it drops its deadline and disarms the watchdog.
+2. `unpin`, from any node, creates an unmarked tenure without a lease. The holder then confirms a lease, sets
+   a deadline, and arms the watchdog.
+3. The holder creates a tenure with a lease, and keeps renewing it. `--fence manual` skips this step.
 
-So the lock can lapse only while its holder has a deadline. `--fence manual` leaves out the last step.
-`units/supervisor/custody.py` has the holder's part, and `disk_pins.py` the pin of a service that is down.
+The lock can therefore expire only while its holder has a deadline. See `units/supervisor/custody.py` for the
+holder's side, and `disk_pins.py` for pinning a service that is down.
 """
 
 from collections.abc import Collection
@@ -37,7 +38,10 @@ LEASED_AGAIN = "the lock needs its lease again"
 
 
 class Pin(NamedTuple):
-    """`since` is a Unix time. It is 0, and `reason` is empty, if the voters lack the entry in their logs."""
+    """An active pin.
+
+    `since` is a Unix time. If the voters no longer have the log entry, `since` is 0 and `reason` is empty.
+    """
 
     node: str
     reason: str = ""
@@ -91,12 +95,15 @@ def logged(reason: str) -> str:
 
 
 def unpin(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
-    """Propose the end of a pin. The lock still cannot lapse. Raises PolityError."""
+    """Propose removing a pin. The lock still cannot expire afterwards. Raises PolityError."""
     return _propose_next_term(session, name, lock, UNPIN, deadline)
 
 
 def lease_again(session: Session, name: str, lock: Tenure, deadline: Deadline) -> Outcome:
-    """Propose that the lock can lapse. Only its holder may, once it has a deadline. Raises PolityError."""
+    """Propose that the lock can expire again.
+
+    Only the holder may call this, after it has set a deadline. Raises PolityError.
+    """
     return _propose_next_term(session, name, lock, LEASED_AGAIN, deadline, leased=True)
 
 
@@ -150,9 +157,9 @@ def _has_left(session: Session, role: str, place: Place, deadline: Deadline) -> 
 
 
 def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline: Deadline) -> list[str]:
-    """Return those of the `nodes` that may start the seat's work without its work lock. Raises PolityError.
+    """Return the `nodes` that might start the service without its work lock. Raises PolityError.
 
-    `polity run` does so. And supervisors have had work locks for as long as they have had reports.
+    `polity run` never takes the lock. Every supervisor version that sends reports does take it.
     """
     role, _ = split_seat(seat)
     reports = read_reports(session, nodes, roles=[role, seat], fresh_s=None, deadline=deadline)

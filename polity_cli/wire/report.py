@@ -1,9 +1,10 @@
-"""A node's report: what the node has seen of itself, and of each service and job that is set up there.
+"""Defines a node's status report, which covers the node and each service and job that is set up on it.
 
-Registers say who may work, and a report says what happens. No report decides who holds a role.
+Registers determine who may run a service, while reports describe what is actually happening. A report never
+decides who holds a role.
 
-A report is a map with named keys, so a new key needs no new version. A reader ignores the keys that it does
-not know, and takes the default for a value of the wrong type or size.
+A report is a map with named keys, so adding a key needs no new version. Readers ignore unknown keys, and use
+the default for a value with the wrong type or size.
 """
 
 import hashlib
