@@ -1,18 +1,20 @@
-"""A *disk pin* gives one node the mounts of a service that fails or is paused, and starts no service.
+"""Implements *disk pins*, which mount a failed or paused service's disks on one node without starting it.
 
-1. Any node makes a *request*: it gives the role to the chosen node, in a tenure with the mark of a pin. That
-   tenure needs no lease, and allows no work.
-2. The supervisor there wins the work lock as always, but in a pinned tenure. It frees that again if the
-   request is gone by then. So an unpin, which withdraws the request first, either sees the pin or is seen.
-3. Only then does it begin its own term of the role. From here on this is any pin (`pins.py`) after a boot:
-   the node waits for all earlier work, and confirms the lock.
+1. Any node can make a *request*, by giving the role to the chosen node in a tenure that is marked as a pin.
+   That tenure needs no lease and does not permit the service to run.
+2. The supervisor on that node acquires the work lock as usual, but in a pinned tenure. If the request has
+   been withdrawn by then, it releases the lock again. An unpin withdraws the request first, so either the
+   unpin sees the pin or the supervisor sees the unpin.
+3. Only then does the supervisor start its own term of the role. It continues as for an ordinary pin
+   (`pins.py`) after a reboot: it waits for all previous holders, and confirms the lock.
 
-Every other pin is a transfer, so a disk pin is known by the vacancy that it fills. The mark of request and
-pin says whether they stand in for a pause. Before such a pin ends, the role goes back to the pause.
+All other pins are transfers, so a disk pin is recognised by the fact that it fills a vacancy. The marker in
+the request and the pin records whether the role was paused. If so, the pause is restored before the pin is
+removed.
 
-The mark also says whether the pin blocks all starts (`polity pin --no-start`). An existing pin gets that
-block by a transfer to such a mark, and is a disk pin from then on. No other pin directly follows a pin, so
-the random claim of an ordinary pin is never mistaken for that mark.
+The marker also records whether the pin blocks all starts (`polity pin --no-start`). An existing pin gets that
+block through a transfer with such a marker, and is a disk pin from then on. No other kind of pin directly
+follows a pin, so the random claim of an ordinary pin is never mistaken for that marker.
 """
 
 from polity_cli.client.session import Session

@@ -1,4 +1,4 @@
-"""What a run does when its machine shuts down: it takes nothing over, and logs why it has stopped."""
+"""Handles a system shutdown in a run: prevents failovers to this node, and logs why the work stopped."""
 
 import signal
 

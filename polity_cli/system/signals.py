@@ -1,4 +1,4 @@
-"""The signals that ask a process to stop, and how services wait for them."""
+"""Defines the signals that ask a process to stop, and lets long-running processes wait for them."""
 
 import os
 import queue
