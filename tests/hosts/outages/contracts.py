@@ -20,7 +20,7 @@ def is_refusal(result: Result, before: View) -> bool:
     if action.verb in _MOVES and result.exit_code == 3:
         return not any(map(before.may_fail, [action.role] if action.role else ROLES))
     if action.verb == "service add" and result.exit_code == 8:
-        after_a_change = ("is tied to", "the new line is written", "was saved", "was rolled back")
+        after_a_change = ("was added to", "was saved", "was rolled back")
         return not any(words in result.output for words in after_a_change)
     return True
 

@@ -11,7 +11,6 @@ from tests.hosts.outages.view import COLD, MOUNT, NODES, View
 from tests.hosts.outages.workload import JOURNAL, LONG_JOB_FLAG
 
 _TIMEOUT = f"--timeout={TIMEOUT_S}"
-_BLOCK_STARTS = ("--no-start",)
 _DB = "db.service"
 _START_JOB = """touch {flag}; polity job run {job} >>/var/log/units 2>&1 &
 until tail -n 20 {journal} | grep -q ' {job} ' || ! kill -0 $!; do sleep 0.3; done"""
@@ -60,7 +59,7 @@ class DataProcedures:
         yield self._command("pause")
         node = self._rng.choice([self._node, *self._see().standbys("db")])
         self._node = node
-        yield self._command("pin", f"--on={node}", *_BLOCK_STARTS, target=node)
+        yield self._command("pin", f"--on={node}", "--no-start", target=node)
         if self._see().is_pinned("db", node) and self._see().holder("db") == node:
             write = Action("restore", node, (PROGRAM, "restore", self._rng.randbytes(4).hex()), "db")
             yield write
@@ -71,6 +70,7 @@ class DataProcedures:
                 write = shell("restore", node, f"{wait}; {' '.join(write.words)}", role="db")
             yield write
         yield self._command("unpin")
+        yield self._command("clear")
         yield self._command("resume")
 
     def full_disk(self) -> Iterator[Action]:

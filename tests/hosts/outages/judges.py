@@ -199,9 +199,8 @@ def unrest(view: View) -> Iterator[str]:
     has_process = any(view.machines[node].runs_cold_backup for node in view.connected)
     if (has_process or view.row(COLD).get("state") == "running") and view.runs("db"):
         yield "O5: the cold backup does not end"
-    errors = [problem for problem in view.problems if problem["level"] == "error"]
     uses_disk = any(MOUNT in machine.work("db") for machine in view.machines.values())
-    if view.is_disk_full and uses_disk and not any(error["role"] == "db" for error in errors):
+    if view.is_disk_full and uses_disk and not view.has_problem("db", "data_unwritable"):
         yield "O9: the disk of db is full, but status reports no error"
     if missing := set(view.connected) - reporting:
         yield f"O5: status has no report of {sorted(missing)}"

@@ -217,7 +217,9 @@ def test_an_unhealthy_server_must_exit_in_time(exit_code, after, expected):
     assert claims(judges.judge_step([result], seen(), after)) == expected
 
 
-@pytest.mark.parametrize(("problems", "is_reported"), [([], False), ([DOWN | {"role": "db"}], True)])
+@pytest.mark.parametrize(
+    ("problems", "is_reported"), [([], False), ([DOWN | {"role": "db", "kind": "data_unwritable"}], True)]
+)
 def test_a_full_disk_must_be_an_error(problems, is_reported):
     fields = {"running": {MOUNT: 1}, "ties": {"db": Line((MOUNT,))}, "is_disk_full": True}
     view = doctored(seen(problems=problems), "db3", **fields)
