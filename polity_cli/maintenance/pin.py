@@ -142,7 +142,7 @@ class Pinning:
                 session, seat, case.role, node, pins.logged(self._reason), soon(), no_start=self._no_start
             )
             decided(session, Purpose.TRANSFER, seat, outcome)
-        return Obstacle(f"{node} has not taken {seat} yet", hint=WAIT_FOR_NODE)
+        return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE)
 
     def _confirm(self, case: Case) -> Obstacle | None:
         """Record the seat as pinned once its node reports all that this form of the command promises."""
@@ -150,7 +150,7 @@ class Pinning:
         if not pin_cases.is_in_force(case):
             return Obstacle(
                 f"the holder of {seat} has not confirmed the pin",
-                hint=WAIT_FOR_NODE + ". Until `polity unpin`, no other node takes over",
+                hint=WAIT_FOR_NODE + ". No other node can take over until you run `polity unpin`",
             )
         is_for_repair = seat in self._roles and pin_cases.is_for_repair(case, self._on)
         if is_for_repair:
@@ -177,7 +177,7 @@ class Pinning:
         node = case.lock.holder
         if not case.progress.is_up:
             unit = case.holder_report.missing_layer or case.seat
-            yield f"{unit} is not up on {node}, and under the pin polity starts nothing"
+            yield f"{unit} is not up on {node}, and polity will not start it while it is pinned"
         is_failing = case.seat in self._unhealthy or pin_cases.keeps_failing(case)
         may_expect_disk = is_failing or self._on or disk_pins.is_disk_pin(case.lock)
         if may_expect_disk and (unit := pin_cases.running_service(case)):
@@ -204,12 +204,12 @@ class Pinning:
             for work in report.work:
                 if has_mirror(work) and work.role in pinned:
                     self.warnings.append(
-                        f"if {node} loses both the quorum and the other half of its mirror, the writes of "
-                        f"{work.role} freeze until one of them is back"
+                        f"if {node} loses contact with both the voters and the other DRBD node, {work.role} "
+                        "cannot write until one of them is back"
                     )
                 is_armed = work.fence == Fence.WATCHDOG and work.phase in (Phase.STARTING, Phase.UP)
                 if is_armed and not work.is_pinned:
-                    self.warnings.append(f"{work.role} is not pinned, and its fence can still reset {node}")
+                    self.warnings.append(f"{work.role} is not pinned, so its watchdog can still reset {node}")
 
 
 def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle | None:
@@ -292,9 +292,9 @@ class Unpinning:
         if work.phase in (Phase.STOPPING, Phase.BLOCKED):
             return blocked(seat, str(lock.holder))
         return Obstacle(
-            f"{lock.holder} has not confirmed that the pin of {seat} is over",
-            hint=f"run `polity doctor` there. If {lock.holder} is dead, the role is blocked, and "
-            f"`polity service unblock {shell_word(seat)}` says what to do",
+            f"{lock.holder} has not confirmed that {seat} is unpinned",
+            hint=f"run `polity doctor` there. If {lock.holder} is down, the role is blocked; run `polity "
+            f"service unblock {shell_word(seat)}` for instructions",
         )
 
 
@@ -305,8 +305,9 @@ def _known_name(session: Session, role: str) -> str:
         raise never_held(name)
     if session.tenure_of(lock_of(name), deadline=soon()).is_unused and not _has_supervisor(session, name):
         raise BadInput(
-            f"{name} has no work lock, so it cannot be pinned",
-            hint="only a service of `polity service add` has one, once it has run with this version",
+            f"{name} cannot be pinned, because it has never run as a managed service",
+            hint="you can only pin a service that was set up with `polity service add` and has run with "
+            "this version",
         )
     return split_seat(name)[0]
 

@@ -21,7 +21,7 @@ from polity_cli.view.progress import ProgressState, ServiceProgress, progress
 from polity_cli.view.view import View
 from polity_cli.wire.report import STEADY_S, Origin, Phase, WorkReport
 
-WAIT_FOR_NODE = WAIT_LONGER + "; `polity status` shows what the node does"
+WAIT_FOR_NODE = WAIT_LONGER + "; `polity status` shows what the node is doing"
 _RECOVERED_S = 60.0
 """After repeated failures, a service has to stay up at least this long before it counts as healthy."""
 
@@ -66,7 +66,7 @@ class Case(NamedTuple):
 
 
 def changing_hands(seat: str) -> Obstacle:
-    return Obstacle(f"{seat} is changing hands", hint=WAIT_FOR_NODE)
+    return Obstacle(f"{seat} is moving between nodes", hint=WAIT_FOR_NODE)
 
 
 def why_idle(case: Case) -> str:
@@ -74,13 +74,13 @@ def why_idle(case: Case) -> str:
     if disk_pins.is_pause_or_its_request(case.role):
         return "is paused"
     if disk_pins.is_request(case.role) or (case.role.is_vacant and keeps_failing(case)):
-        return "fails again and again"
+        return "keeps failing"
     if not case.lock.is_vacant or case.role.is_leased:
         return ""
     _, number = split_seat(case.seat)
     if number <= case.seats and any(_objection_to(case, node) is None for node in case.supervisors):
         return ""
-    return "runs on no node"
+    return "is not running on any node"
 
 
 def keeps_failing(case: Case) -> bool:
@@ -105,8 +105,9 @@ def check_lock_is_heeded(case: Case) -> None:
     origins = {node: {work.origin for work in runs} for node, runs in view.work(seat).items()}
     if unsafe := sorted(node for node in contenders if origins.get(node) != {Origin.TIE}):
         raise StillWorking(
-            f"{seat} cannot be pinned: {', '.join(unsafe)} might start it in spite of a pin",
-            hint="each node that stands by needs `polity service add`, a current version and a running agent",
+            f"{seat} cannot be pinned: {', '.join(unsafe)} might ignore the pin and start it",
+            hint="on every standby, upgrade polity, start `polity agent`, and set the service up with "
+            "`polity service add`",
         )
 
 
@@ -120,7 +121,10 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
     if node is None:
         return changing_hands(seat)
     if node not in case.supervisors:
-        return Obstacle(f"{node} does not report on {seat}", hint="a pin needs `polity agent` on the holder")
+        return Obstacle(
+            f"{node} has not reported the state of {seat}",
+            hint="`polity agent` must be running on the node that holds the role",
+        )
     if not case.holder_report.can_reload:
         raise _too_old(seat, node)
     now = case.progress
@@ -131,8 +135,9 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
         return Obstacle(f"{seat} is starting on {node}", hint=WAIT_FOR_NODE)
     if on not in (None, node):
         raise StillWorking(
-            f"{seat} runs on {node}, so it cannot be pinned to {on}",
-            hint=f"to pin it there, run `{_pin_words(seat)}`. Otherwise, first transfer or pause the service",
+            f"{seat} is running on {node}, so it cannot be pinned to {on}",
+            hint=f"to pin it where it is, run `{_pin_words(seat)}`. Otherwise, first transfer or pause the "
+            "service",
         )
     if is_for_repair(case, on):
         raise StillWorking(
@@ -158,8 +163,8 @@ def is_for_repair(case: Case, on: str | None) -> bool:
 
 def _too_old(seat: str, node: str) -> StillWorking:
     return StillWorking(
-        f"{seat} cannot be pinned: its supervisor on {node} is of an earlier version",
-        hint=f"upgrade polity on {node}; `polity service reload` there names the next step",
+        f"{seat} cannot be pinned: its supervisor on {node} is running an older version",
+        hint=f"upgrade polity on {node}, and then run `polity service reload` there",
     )
 
 
@@ -181,13 +186,16 @@ def node_for_disk(case: Case, on: str | None, local_node: str) -> str:
 def _refusal_of(case: Case, node: str) -> StillWorking | None:
     work = case.supervisors.get(node)
     if work is None:
-        why = "no supervisor reports from there"
-        hint = "name a node that is up, runs `polity agent`, and has the service of `polity service add`"
+        why = "that node does not report the service"
+        hint = "choose a node that is up, runs `polity agent`, and was set up with `polity service add`"
     elif not work.can_pin_disk:
         return _too_old(case.seat, node)
     elif work.phase == Phase.STOPPED:
-        why = "somebody has stopped it there, so that node does not stand by"
-        hint = f"while the role is paused, `systemctl start` of its service on {node} only lets it stand by"
+        why = "the service was stopped manually there, so that node is not a standby"
+        hint = (
+            f"run `systemctl start` for the service on {node}. While the role is paused, this only makes "
+            "the node a standby"
+        )
     elif objection := _objection_to(case, node):
         why = objection.detail
         fix = "undrain it" if objection.concern is Concern.TARGET_DRAINED else "run `polity doctor` there"
@@ -253,8 +261,9 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
     if work.missing_layer and work.is_down:
         raise StillWorking(
             f"{prefix} {work.missing_layer} is not up",
-            hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node has the "
-            f"disk until `{unpin_words(case.seat)}`, so you can repair it there, and start that unit",
+            hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node will "
+            f"use the disk until you run `{unpin_words(case.seat)}`, so you can repair it there and "
+            "then start that unit",
         )
     if work.missing_layer:
         return Obstacle(f"{prefix} {work.missing_layer} is not up yet", hint=WAIT_FOR_NODE)
@@ -295,7 +304,7 @@ def running_despite_no_start(case: Case) -> StillWorking:
 
 def nothing_to_pin(role: str) -> StillWorking:
     return StillWorking(
-        f"{role} runs on no node, so there is nothing to pin", hint="`polity status` says why"
+        f"{role} is not running on any node, so there is nothing to pin", hint="`polity status` shows why"
     )
 
 

@@ -46,11 +46,14 @@ def _long_pin(role: str, seat: SeatFacts, now_s: float) -> Iterator[Problem]:
     hours = abs(now_s - pin.since) // 3600
     if hours < FORGOTTEN_H:
         return
-    age = f"for {hours:.0f} h" if pin.since else "since an unknown time"
+    age = f"for {hours:.0f} h" if pin.since else "for an unknown time"
     text = f"{seat.name} has been pinned to {pin.node} {age}"
     if pin.reason:
         text += f": {pin.reason}"
-    hint = f"no node can take it over. Only if the maintenance is over: `polity unpin {shell_word(role)}`"
+    hint = (
+        "a pinned service cannot fail over. If the maintenance is over, run `polity unpin "
+        f"{shell_word(role)}`"
+    )
     yield Problem(Level.WARNING, ProblemKind.LONG_PIN, role, text, hint, pin.node)
 
 
@@ -62,10 +65,10 @@ def _without_mount(node: str, work: WorkReport) -> Iterator[Problem]:
     units = work.members[work.members.index(mount) :] if mount in work.members else (mount, service)
     stop = shell_line(["systemctl", "stop", *reversed(units)])
     pin = "" if work.is_pinned else f"`polity pin {shell_word(work.role)}`, and then "
-    text = f"{service} of {work.role} runs on {node} without {mount}, so it may write to the wrong disk"
+    text = f"{service} of {work.role} is running on {node} without {mount}, so it may write to the wrong disk"
     hint = (
-        f"run {pin}`{stop}` on {node}. Save what it wrote below the mount point, which the mount will hide. "
-        f"Only then run `polity unpin {shell_word(work.role)}`"
+        f"run {pin}`{stop}` on {node}. Save any files that it wrote under the mount point, because mounting "
+        f"will hide them. Only then run `polity unpin {shell_word(work.role)}`"
     )
     yield Problem(Level.ERROR, ProblemKind.WITHOUT_MOUNT, work.role, text, hint, node)
 
@@ -73,7 +76,7 @@ def _without_mount(node: str, work: WorkReport) -> Iterator[Problem]:
 def _down_under_pin(node: str, work: WorkReport) -> Iterator[Problem]:
     if work.is_pinned and not progress_of_report(node, work).is_up and not work.without_mount:
         state = "stopped" if work.is_down else "not up"
-        text = f"{work.role} is {state} on {node}, and polity starts nothing while it is pinned"
+        text = f"{work.role} is {state} on {node}, and polity will not start it while it is pinned"
         if work.blocks_starts:
             text = f"{work.role} is {state} on {node}, and its pin blocks all starts (--no-start)"
         unpin = f"polity unpin {shell_word(work.role)}"
@@ -85,21 +88,21 @@ def _restarts(node: str, work: WorkReport) -> Iterator[Problem]:
     if work.restarts:
         times = "once" if work.restarts == 1 else f"{work.restarts} times"
         text = f"{work.role} has crashed and was restarted on {node}, {times} in the last ten minutes"
-        hint = f"`journalctl -u 'polity-service@*'` on {node} names the member"
+        hint = f"`journalctl -u 'polity-service@*'` on {node} shows which unit crashed"
         yield Problem(Level.WARNING, ProblemKind.RESTARTED, work.role, text, hint, node)
 
 
 def _old_code(node: str, work: WorkReport, report: NodeReport) -> Iterator[Problem]:
     hint = f"run `polity service reload` on {node}"
     if work.reload_error:
-        why = f"could not replace itself: {work.reload_error}"
-        hint = f"correct that, and {hint}"
+        why = f"could not be reloaded: {work.reload_error}"
+        hint = f"fix the error, and then {hint}"
     elif work.can_reload and work.version != report.version:
-        why = f"has the version {work.version}, and its agent {report.version}"
+        why = f"is running version {work.version}, but `polity agent` is running {report.version}"
         hint = f"run `polity upgrade` on {node}"
     elif report.can_reload and not work.can_reload:
-        why = "is too old to replace itself, to inspect its members, or to be pinned"
-        hint += " while that node only stands by, as during a drain"
+        why = "is too old to support reloads, configuration checks and pins"
+        hint += " while that node is a standby, for example after draining it"
     else:
         return
     text = f"the supervisor of {work.role} on {node} {why}"

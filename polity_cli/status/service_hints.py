@@ -60,9 +60,9 @@ def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
             f"run `polity forget {word}`"
         )
     else:
-        remedy = f"no run stands by: {how_to_start(facts, _node_to_start_on(facts, seat))}"
+        remedy = f"there is no standby: {how_to_start(facts, _node_to_start_on(facts, seat))}"
     retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    return f"{remedy}. `polity log {word}` shows why. To retire the service: `{retire}`"
+    return f"{remedy}. `polity log {word}` shows why. To remove the service, use `{retire}`"
 
 
 def _is_set_up_nowhere(facts: RoleFacts) -> bool:
@@ -97,32 +97,35 @@ def how_to_start(facts: RoleFacts, node: str | None) -> str:
 def why_none_waits(facts: RoleFacts) -> str:
     """Return why no node stands by, or "" if no node is known that could."""
     if facts.drained:
-        return f"{', '.join(facts.drained)} will stand by again once undrained"
+        return f"{', '.join(facts.drained)} cannot take over while drained"
     for node, work, *_ in facts.reported:
         units = [member for member in work.members if member.endswith(".service")]
         if work.phase == Phase.STOPPED and units:
             start = f"systemctl start {shell_word(units[-1])}"
-            return f"somebody has stopped it on {node}. To let that node stand by again, run `{start}` there"
+            return (
+                f"the service was stopped manually on {node}. To make that node a standby again, run "
+                f"`{start}` there"
+            )
     if facts.unfit:
-        return "all nodes that could run it are unfit"
+        return "none of its standbys is eligible to take over"
     return ""
 
 
 def why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
     """Return why a vacant seat stays vacant although nodes stand by."""
     if ending_of(seat.reason_at(0)).cause is Cause.UNHEALTHY:
-        return "its standbys try again within a minute"
-    output = "`journalctl -u 'polity-service@*'`" if facts.origin == Origin.TIE else "the output"
-    return f"{few(facts.waiting or ())} stand by, but start nothing: see {output} there"
+        return "its standbys will try again within a minute"
+    output = "`journalctl -u 'polity-service@*'`" if facts.origin == Origin.TIE else "the program's output"
+    return f"no standby is starting it: on {few(facts.waiting or ())}, check {output}"
 
 
 def for_unfit_node(facts: RoleFacts, node: str) -> str:
     work = next((found.work for found in facts.reported if found.node == node), None)
     if work is None or work.why:
-        return f"run `polity doctor` on {node}, or the role's `only_if` by hand"
+        return f"run `polity doctor` on {node}. If the role has an `only_if` check, try that manually"
     if work.failure:
         clear = clear_words(facts.role, node)
-        return f"see {where_output_is(work)} on {node}. When you have corrected the cause: `{clear}`"
+        return f"see {where_output_is(work)} on {node}. After you fix the cause, run `{clear}`"
     return f"run `polity doctor` on {node}"
 
 

@@ -26,7 +26,7 @@ from polity_cli.wire.report import LostQuorum, NodeReport, latest_kills
 
 _SHOWN = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
 _CLOCK_ERROR_S = 1
-_LOST_QUORUM = "stopped the work, because this node reached no quorum"
+_LOST_QUORUM = "stopped the service, because this node could not reach a quorum"
 
 
 class WorkEvent(NamedTuple):
@@ -68,10 +68,11 @@ def _read_lock_log(session: Session, seat: str, limit: int, deadline: Deadline) 
 
 def _event_of(block: BlockedPeriod) -> WorkEvent:
     if block.until is None:
-        text = "blocked since then, because the work may still be on this node"
+        text = "blocked since then, because the service may still be running on this node"
     else:
         text = (
-            f"blocked for {duration(block.until - block.since)}, because the work might still be on this node"
+            f"blocked for {duration(block.until - block.since)}, because the service might still have been "
+            "running on this node"
         )
     return WorkEvent(block.since, block.node, text)
 

@@ -85,7 +85,7 @@ class Definition(NamedTuple):
             return Fence.NONE if self.fence is None else Fence(self.fence)
         except ValueError:
             raise Unfit(
-                f"{self.role} has the fence {self.fence!r}, which this version of polity does not know",
+                f"{self.role} uses the fence {self.fence!r}, which this version of polity does not support",
                 hint="upgrade polity on this node",
             ) from None
 

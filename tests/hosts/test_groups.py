@@ -174,7 +174,7 @@ def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(si
     assert db2.property("busy", "ActiveEnterTimestampMonotonic") == "0"
     assert answer(db3, "service unblock busy --yes")["node"] == "db1"
     assert running(site, "busy") is db2
-    wait_for_problem(site, "somebody has stopped it on db1")
+    wait_for_problem(site, "the service was stopped manually on db1")
     db1.do("systemctl start busy")
     wait_until_standing_by(db1, "busy")
     assert "only when" not in db3.run("polity who busy").stderr

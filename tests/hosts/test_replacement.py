@@ -192,7 +192,7 @@ def test_a_disk_pin_holds_beside_a_standby_of_the_earlier_release(site):
     db1.do(add)
     db3.do(f"PYTHONPATH={EARLIER} {add}")
     db1.do("polity pause vault")
-    assert "earlier version" in answer(db1, "pin vault --on db3")["error"]
+    assert "older version" in answer(db1, "pin vault --on db3")["error"]
     db1.do("polity pin vault --on db1; mountpoint /var/vault")
     db3.do("systemctl restart polity-service@vault")
     wait_for(lambda: phase(db3, "vault") == "standby", 30, "the earlier standby")

@@ -134,7 +134,7 @@ def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
     db1.do("polity service remove slow")
     db3.do("systemd-run --unit=rival polity run slow --wait --lease 4 -- sleep 600")
     wait_until_standing_by(db3, "slow")
-    assert "db3 might start it" in answer(db1, "pin slow")["error"]
+    assert "db3 might ignore the pin and start it" in answer(db1, "pin slow")["error"]
     db3.do("polity recall slow")
     wait_for(lambda: "killed" in db3.do("polity log slow"), 30, "the log to show the kill")
     assert logged(site, "slow") == ["db1 clean"]
@@ -154,7 +154,7 @@ def test_supervisors_of_the_last_release_hold_and_stand_by_beside_a_pin(site):
     db2.do(f"rm {old}; systemctl daemon-reload")
     assert [found["result"] for found in answer(db2, "service reload")["supervisors"]] == ["too_old"]
     wait_for_problem(site, "polity service reload")
-    assert "an earlier version" in answer(db3, "pin mixed")["error"]
+    assert "an older version" in answer(db3, "pin mixed")["error"]
     db3.do("polity transfer mixed --to db1")
     running(site, "mixed", not_on=db2)
     wait_until_standing_by(db2, "mixed")

@@ -131,14 +131,14 @@ def test_the_log_tells_a_stop_a_changed_line_a_lost_quorum_a_crash_and_a_reboot_
     site.cut(db2)
     assert running(site, "shop", not_on=db2) is db1
     site.heal(db2)
-    wait_for_log(db3, "shop", "db2     stopped the work, because this node reached no quorum")
+    wait_for_log(db3, "shop", "db2     stopped the service, because this node could not reach a quorum")
     wait_until_standing_by(db2, "shop")
 
     site.pull_plug(db1)
     assert running(site, "shop") is db2
     site.plug_in(db1)
     wait_until_standing_by(db1, "shop")
-    assert "no quorum" not in wait_for_log(db3, "shop", "the lease of db1 was over", terms=2)
+    assert "quorum" not in wait_for_log(db3, "shop", "the lease of db1 was over", terms=2)
 
     db2.do("polity service add shop --lease 4 --fence manual")
     wait_for_log(db3, "shop", "stopped for a changed line")

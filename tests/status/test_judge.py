@@ -148,7 +148,7 @@ def test_a_service_works_while_one_of_its_seats_does():
         (
             service(held("db1"), ended(7, 99), log=[]),
             "web is down: the command ended with 7",
-            "db2, db3 stand by",
+            "no standby is starting it: on db2, db3",
         ),
         (
             service(*crashes(3)),

@@ -27,7 +27,7 @@ def test_each_name_has_a_fence_and_only_the_manual_one_waits_for_a_person():
 
 def test_an_unknown_fence_is_not_taken_for_none():
     assert Definition("web", ()).fence_kind is Fence.NONE
-    with pytest.raises(Unfit, match="does not know"):
+    with pytest.raises(Unfit, match="does not support"):
         fence_of(TIE, Definition("web", (), fence="moat"))
 
 

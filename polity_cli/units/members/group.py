@@ -260,7 +260,9 @@ class Group:
             try:
                 finding = read()._replace(request=request)
             except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
-                logger.debug("%s: sees nothing, because %s", self._members.definition.role, error)
+                logger.debug(
+                    "%s: cannot read the state of the units: %s", self._members.definition.role, error
+                )
             else:
                 shift.asked_s = inf
                 if finding != shift.finding:
@@ -269,7 +271,7 @@ class Group:
             self._watcher.wait(request)
 
     def _start(self, shift: _ResourceGoalPeriod, start: Start) -> None:
-        logger.debug("%s: asks systemd for a %s", start.unit, start.words[0])
+        logger.debug("%s: asking systemd for a %s", start.unit, start.words[0])
         if shift.refusals.pop(start.unit, None):
             shift.over.wait(_REFUSED_S)
         try:

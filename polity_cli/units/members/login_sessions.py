@@ -145,11 +145,11 @@ def flaws(state: State) -> Iterator[ServiceProblem]:
         yield ServiceProblem(
             Effect.UNGUARDED,
             f"{unit} seems to have left {processes.describe([min(pids)])} in a login session, where polity "
-            "cannot end it",
-            f"polity must start the unit: when it may stop, run `systemctl stop {shell_word(unit)}`. End "
-            "what is left of it, or it will run twice. Then add the unit, or start it if it has a role. If "
-            "this comes back, replace su or sudo in its start with "
-            "`setpriv --reuid=USER --regid=GROUP --init-groups COMMAND`",
+            "cannot stop it",
+            f"polity must start the unit itself. Run `systemctl stop {shell_word(unit)}` and kill any "
+            "leftovers, or it will run twice. Then add the unit, or start it if already added. If this "
+            "recurs, replace su or sudo in the unit with `setpriv --reuid=USER --regid=GROUP --init-groups "
+            "COMMAND`",
         )
 
 

@@ -96,7 +96,9 @@ class Removal:
     def hurry(self) -> None:
         """Wait no longer for units that depend on a member, and stop all services at once."""
         if not self._steps.is_hurried:
-            logger.debug("%s: stops all at once, because time is short and %s", self._role, self.left)
+            logger.debug(
+                "%s: stopping all units at once, because time is short and %s", self._role, self.left
+            )
             self._steps.is_hurried = True
             self._wakeup.wake()
 
@@ -151,7 +153,7 @@ class Removal:
             if not left:
                 return True
             if left != self.left:
-                logger.debug("%s: the stop goes on, because %s", self._role, left)
+                logger.debug("%s: still stopping, because %s", self._role, left)
                 self._changed_s = monotonic()
                 self.left = left
             pause_s = pause_since(self._changed_s)

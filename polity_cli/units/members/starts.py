@@ -394,7 +394,7 @@ def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, 
             return StartStep(progress)
         has_had_its_try = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
         if has_had_its_try or snapshot.services_below(needed) or snapshot.has_trigger(unit):
-            warning = f"{unit} does not start, because {needed} is not up"
+            warning = f"{unit} cannot start, because {needed} is not up"
             return StartStep(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
         return _starting(progress, _start_of(needed, snapshot), now_s)
     return _starting(progress, Start(unit), now_s)

@@ -23,7 +23,7 @@ def stop_times(
     times = ", and ".join(_own_time(unit, state) for unit, state in states.items())
     planned = f"in a planned stop, polity waits {times}"
     if definition.patience_s < inf:
-        planned += f", but {definition.patience_s:g} s in all"
+        planned += f", but at most {definition.patience_s:g} s in total"
     return [
         planned,
         *_after_failure(definition, states),

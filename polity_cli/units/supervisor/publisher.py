@@ -98,7 +98,7 @@ class StatusPublisher:
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)
         if self._showing.phase is Phase.UP and showing.phase is Phase.STARTING:
-            logger.info("%s does not count as up: %s", facts.job.role, showing.why)
+            logger.info("%s is no longer up: %s", facts.job.role, showing.why)
         if showing.phase is not None:
             self.reporter.tell(showing.phase, "" if is_at_work else showing.why)
 
@@ -120,7 +120,7 @@ class StatusPublisher:
             self.reporter.on_lost_quorum(facts.role.lease.tenure.term)
 
     def on_reload_error(self, why: str) -> None:
-        logger.error("the supervisor was not replaced, and keeps working: %s", why)
+        logger.error("the supervisor could not be reloaded, and keeps running unchanged: %s", why)
         self.reporter.describe(reload_error=why)
 
     # These need the agent or the voters, and may take long.

@@ -123,7 +123,7 @@ class Supervisor:
             return
         if self._role.renewals is not None:
             self._role.releasing(ended).work(Stop())
-        raise Unfit(f"{self._node.definition.text} may still be on this node")
+        raise Unfit(f"{self._node.definition.text} may still be running on this node")
 
     # Observe
 
@@ -167,7 +167,7 @@ class Supervisor:
             BackgroundTask.TAKE_LOCK in self._errands.busy
             and self._fitness.timeout_s != self._custody.timeout_s
         ):
-            return EligibilityProblem("the time-out of the fence has changed")
+            return EligibilityProblem("the timeout of the fence has changed")
         return None
 
     # Act

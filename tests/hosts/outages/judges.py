@@ -262,7 +262,7 @@ def _missing_supervisors(view: View, role: str) -> str:
     """Only between two terms may a supervisor neither stand by, nor give a reason."""
     nodes = sorted(set(view.having(role)).intersection(view.connected))
     hints = [problem["hint"] for problem in view.problems if problem["role"] == role]
-    if nodes and any(hint.startswith("no run stands by") for hint in hints):
+    if nodes and any(hint.startswith("there is no standby") for hint in hints):
         return f"and does not say why {nodes} do not stand by"
     return ""
 

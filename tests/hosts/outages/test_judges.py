@@ -159,7 +159,7 @@ def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
         (seen(), ""),
         (PAUSED, ""),
         (seen(on=None, state="down", problems=[DOWN]), ""),
-        (seen(on=None, state="down", problems=[DOWN | {"hint": "no run stands by: start it"}]), "O5"),
+        (seen(on=None, state="down", problems=[DOWN | {"hint": "there is no standby: start it"}]), "O5"),
         (seen(on=None, state="down"), "O5"),
         (seen(state="down", problems=[DOWN]), "O5"),
         (seen()._replace(exit_code=5), "O5"),

@@ -65,7 +65,7 @@ def _pin(state, form):
         ("up between crashes", ON, REFUSED, "it is not healthy, but it is still running on n0"),
         ("up between crashes", PLAIN, PINNED, "db.service is still running on n0"),
         ("failing to start", PLAIN, DISK_ONLY, ""),
-        ("failing to start", ALL, REFUSED, "fails again and again, and is not pinned"),
+        ("failing to start", ALL, REFUSED, "keeps failing, and is not pinned"),
         ("paused", PLAIN, DISK_ONLY, ""),
         ("pinned", ON, PINNED, "db.service is still running on n0"),
         ("pinned, stopped", ON, DISK_ONLY, ""),

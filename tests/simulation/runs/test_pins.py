@@ -78,7 +78,7 @@ def test_an_earlier_supervisor_gets_no_request(monkeypatch):
     shipped = Reporter.describe
     monkeypatch.setattr(Reporter, "describe", lambda self, can_pin_disk=False, **rest: shipped(self, **rest))
     done = _play(PAUSE, PIN)
-    assert done.complaints[0].endswith("its supervisor on n1 is of an earlier version")
+    assert done.complaints[0].endswith("its supervisor on n1 is running an older version")
     assert not _starts_after(done, 4.0)
 
 

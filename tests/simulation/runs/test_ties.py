@@ -185,14 +185,14 @@ def test_the_debug_log_gives_the_reason_of_each_step(monkeypatch):
     incidents = (PIN, Incident(7.0, "n0", Care.UNPIN), Incident(12.0, "n2", Kind.RECALL))
     play(Script(incidents, stops_s=(0.1,)))
     steps = [
-        "clears the node, because",
+        "stops any leftover resources, because",
         "becomes a standby, because",
         "may start, because it has the work lock (term 1)",
         "arming the watchdog device",
-        "drops its deadline, because",
+        "suspends its deadline, because",
         "has a deadline again, because",
         "proposing a work lock that can expire, because",
-        "gives the work lock back, because all members are gone",
+        "releases the work lock, because all resources have stopped",
     ]
     positions = ["\n".join(lines).index(step) for step in steps]
     assert positions == sorted(positions)

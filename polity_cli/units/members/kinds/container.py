@@ -42,7 +42,7 @@ class ContainerKind(ServiceKind):
     def check_in_line(self, definition: Definition, state: State) -> None:
         if not self._is_engine_a_member(definition, state):
             return
-        hint = f"name the mounts first, then {DOCKER}, and then {self.name}"
+        hint = f"list the mounts first, then {DOCKER}, and then {self.name}"
         if definition.units.index(self.name) < definition.units.index(DOCKER):
             raise BadInput(f"{self.name} cannot start before {DOCKER}", hint=hint)
         if DOCKER in definition.before_mounts:
@@ -57,14 +57,14 @@ class ContainerKind(ServiceKind):
 
     def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if self._workload(state) is None and STARTS_CONTAINER.search(state["ExecStart"]):
-            hint = f"have {self.name} call {_KNOWN_COMMANDS} as root, without a variable in NAME"
+            hint = f"change {self.name} to call {_KNOWN_COMMANDS} as root, without a variable in NAME"
             yield ServiceProblem(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         if self._workload(state) is None:
             yield (
-                f"polity cannot check the container of {self.name}, and relies on its ExecStop=. It checks a "
-                f"container that root starts by {_KNOWN_COMMANDS}"
+                f"polity cannot check the container of {self.name}, and relies on its ExecStop=. It can "
+                f"only check containers that root starts with {_KNOWN_COMMANDS}"
             )
         yield from super().caveats(definition, state)
 
@@ -95,7 +95,7 @@ class ContainerKind(ServiceKind):
             return ResourceObservation(lost=f"the container of {self.name} has ended")
         if sighting is ContainerState.UNKNOWN:
             return ResourceObservation(
-                doubt=f"the engine does not tell whether the container of {self.name} runs"
+                doubt=f"the container engine did not report whether the container of {self.name} is running"
             )
         return ResourceObservation()
 

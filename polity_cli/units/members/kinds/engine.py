@@ -22,7 +22,10 @@ class EngineKind(ServiceKind):
         self._throttle = engines.Throttle()
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        yield f"with {self.name} as a member, a standby runs no container of Docker, not even for other units"
+        yield (
+            f"because polity manages {self.name}, no Docker container can run on a standby, not even those "
+            "of other units"
+        )
         yield from super().caveats(definition, state)
 
     def may_outlive_processes(self, state: State) -> bool:

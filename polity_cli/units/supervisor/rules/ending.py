@@ -61,12 +61,14 @@ def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_STAR
     # If the fence is armed, an earlier supervisor has died at work, and the reset is near.
     limit_s = 0 if facts.timers.is_armed else facts.job.bounds.longest_s
     stopping = Stopping(ended, facts.now_s, facts.now_s + limit_s)
-    return Transition(Mode.STOPPING, state._replace(stopping=stopping), f"clears the node, because {why}")
+    return Transition(
+        Mode.STOPPING, state._replace(stopping=stopping), f"stops any leftover resources, because {why}"
+    )
 
 
 def fail(state: RuleState, facts: Facts, why: str) -> Transition:
     role, _ = facts.leases
-    remark = LogLine(ERROR, f"{role.tenure.holder} gives {role.text} back: {why}")
+    remark = LogLine(ERROR, f"{role.tenure.holder} is releasing {role.text}: {why}")
     return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark)
 
 
@@ -94,7 +96,7 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
         state.progress if state.mode is Mode.RUNNING else StartProgress()
     )  # under a pin nothing is judged
     state = state._replace(stopping=stopping, progress=progress)
-    return Transition(Mode.STOPPING, state, f"stops the members, because {why}", remarks)
+    return Transition(Mode.STOPPING, state, f"stops the service, because {why}", remarks)
 
 
 # The stop
@@ -117,7 +119,7 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
         return _gone(state)
     if facts.must_end and stop.is_stuck:
         state = _with(state, state.stopping.ended._replace(may_run_on=True))
-        return Transition(Mode.ENDED, state, "keeps the work lock, because a member may still be here")
+        return Transition(Mode.ENDED, state, "keeps the work lock, because a resource may still be active")
     text = f"blocked: {stop.left}"
     if stop.is_unchecked:
         showing = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
@@ -140,8 +142,8 @@ def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
 
 def _gone(state: RuleState) -> Transition:
     if state.stopping.ends_work:
-        return Transition(Mode.RELEASING, state, "gives the work lock back, because all members are gone")
-    return Transition(Mode.RELEASING, state, "frees its locks that are not pinned, because no member is here")
+        return Transition(Mode.RELEASING, state, "releases the work lock, because all resources have stopped")
+    return Transition(Mode.RELEASING, state, "releases its unpinned locks, because no resource is active")
 
 
 def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
@@ -189,7 +191,9 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.role.lease is None and BackgroundTask.FREE_LOCKS not in facts.busy and facts.stray:
         return clear(state, facts, facts.stray)
     if state.stopping.is_for_order and not facts.lock.is_owed and _can_hand_over(state, facts):
-        return Transition(Mode.HANDING_OVER, state, "keeps the role, because its new line starts the members")
+        return Transition(
+            Mode.HANDING_OVER, state, "keeps the role, because the service restarts with its new definition"
+        )
     showing = SupervisorStatus(f"has stopped {facts.definition.text}", _phase(state, facts))
     if facts.lock.failures:
         showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
@@ -199,17 +203,19 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
         return request_rules.without_work(decision, facts) if is_stalled else decision
     state = RuleState(state.mode, facts.now_s, stopped_s=state.stopped_s)
     if facts.must_end:
-        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+        return Transition(Mode.ENDED, state, "exits, because it was asked to")
     if facts.pending:
         return request_rules.without_work(resting, facts)
     if state.stopped_s:
-        return Transition(Mode.STOPPED, state, "does not stand by, because a person has stopped a member")
-    return Transition(Mode.UNFIT, state, "checks its fitness, because the node is clear")
+        return Transition(Mode.STOPPED, state, "is not a standby, because an operator stopped a unit")
+    return Transition(Mode.UNFIT, state, "checks its eligibility, because no resource is active")
 
 
 def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
     if not _can_hand_over(state, facts):
-        return Transition(Mode.RELEASING, state, "gives the role back, because it cannot hand it over")
+        return Transition(
+            Mode.RELEASING, state, "releases the role, because it cannot pass it to the new supervisor"
+        )
     showing = SupervisorStatus(f"has stopped {facts.definition.text}", Phase.STOPPING)
     return request_rules.without_work(
         Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL)), facts
@@ -225,7 +231,7 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     )
     giving_back = _giving_back(resting, facts)
     if giving_back is None and facts.must_end:
-        return Transition(Mode.ENDED, state, "ends, because it was asked to")
+        return Transition(Mode.ENDED, state, "exits, because it was asked to")
     decision = giving_back or resting
     if facts.role.lease is not None:
         return decision._replace(showing=SupervisorStatus(text, Phase.STOPPING))

@@ -42,7 +42,7 @@ def begin(state: RuleState, facts: Facts) -> Transition:
     deed = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
     progress = progress._replace(is_preparing_pin=lock.tenure.is_pinned and not facts.adoption)
     if disk_pins.is_disk_pin(lock.tenure):
-        deed = "starts only the layers of its disk, because it is pinned"
+        deed = "only mounts its disk, because it is pinned"
         for unit in facts.definition.disk_layers:
             progress = progress.marked(unit, Stage.WANTED, now_s)
     return Transition(
@@ -69,11 +69,11 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.trouble:
         return ending.fail(state, facts, facts.trouble.why)
     if lock.tenure.is_pinned:
-        why = "drops its deadline, because a quorum has shown the pin"
+        why = "suspends its deadline, because a quorum has confirmed the pin"
         remarks = (LogLine(INFO, f"{role.name} is pinned"),)
         return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, remarks)
     if step.end is not None and step.end.ending is UnitEnding.STOPPED:
-        return ending.stop_work(state, facts, ending.ASKED, "a person has stopped a member")
+        return ending.stop_work(state, facts, ending.ASKED, "an operator stopped a unit")
     if step.end is not None:
         state = state._replace(readiness=_readiness(state.readiness, step, facts))
         return ending.fail(state, facts, step.end.why)
@@ -113,7 +113,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         )
     elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
         # This stop needs no deadline, because the lock still cannot lapse.
-        remark = LogLine(INFO, f"{role.name} is pinned no longer, and returns to its pause")
+        remark = LogLine(INFO, f"{role.name} is no longer pinned, and is paused again")
         return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", remark)
     timers = deadlines.under_pin(lock, facts.now_s)
     if _may_unpin(role, lock):
@@ -122,8 +122,8 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
             due = state._replace(
                 progress=starts.after_pin(facts.definition, facts.members.now_s), blocks_starts=False
             )
-            why = "has a deadline again, because a quorum has shown the end of the pin"
-            return Transition(Mode.RUNNING, due, why, (LogLine(INFO, f"{role.name} is pinned no longer"),))
+            why = "has a deadline again, because a quorum has confirmed the unpin"
+            return Transition(Mode.RUNNING, due, why, (LogLine(INFO, f"{role.name} is no longer pinned"),))
     step = StartStep(state.progress)
     if facts.members.snapshot is not None and facts.members.is_current:
         step = starts.next_pinned_step(
@@ -154,7 +154,7 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
         text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
         return ending.stop_work(state, facts, ending.lost(why), why, LogLine(WARNING, text))
     if facts.must_end:
-        return ending.stop_work(state, facts, ending.ASKED, "the supervisor must end")
+        return ending.stop_work(state, facts, ending.ASKED, "the supervisor is exiting")
     return None
 
 
@@ -221,9 +221,16 @@ def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Supervisor
         text += ", pinned with --no-start" if state.blocks_starts else ", pinned"
     unseen = next(iter(facts.definition.disk_layers), "")
     if not facts.has_storage:
-        return SupervisorStatus(text, Phase.STARTING, "the storage is not yet taken", missing_layer=unseen)
+        return SupervisorStatus(
+            text,
+            Phase.STARTING,
+            "this node does not have exclusive access to the disk yet",
+            missing_layer=unseen,
+        )
     if facts.members.is_silent:
-        return SupervisorStatus(text, Phase.STARTING, "polity cannot see the members", missing_layer=unseen)
+        return SupervisorStatus(
+            text, Phase.STARTING, "systemd is not reporting the state of the units", missing_layer=unseen
+        )
     if snapshot is None:
         return SupervisorStatus(text)
     why = snapshot.why_not_up or _why_not_ready(state, readiness, facts)
@@ -244,9 +251,9 @@ def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Supervisor
 def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
     """Return why the members are not up although all units run, or ""."""
     if not facts.members.are_addresses_set:
-        return "an address is not set"
+        return "a virtual IP is not assigned"
     if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two snapshots
-        return "a member was restarted"
+        return "a unit was restarted"
     if state.mode is Mode.RUNNING and readiness.passed_s < readiness.changed_s:
         return facts.checks.last_failure or "no health check has passed since the latest start"
     return ""
@@ -262,13 +269,13 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
         return decision
     order, _, error = facts.pending
     if not isinstance(order, Replace):
-        cause = "the tie is being removed"
+        cause = "the service is being removed"
     else:
         cause = "--max is lower" if request_rules.loses_seat(facts) else order.restart_cause
     if not cause:
         return request_rules.replacing(decision, facts, *facts.leases)
     if state.mode is Mode.PINNED:
-        error = f"{facts.job.role} is pinned to this node, so polity neither moves nor stops it"
+        error = f"{facts.job.role} is pinned to this node, so polity will not move or stop it"
     if error:
         return decision._replace(answer=error)
     if isinstance(order, StepDown):
@@ -277,6 +284,8 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
         stopping = Stopping(
             ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True
         )
-        return Transition(Mode.LET_GO, state._replace(stopping=stopping), f"lets go, because {cause}")
+        return Transition(
+            Mode.LET_GO, state._replace(stopping=stopping), f"stops managing the units, because {cause}"
+        )
     remark = LogLine(INFO, f"stopping {facts.definition.text}, because {cause}")
     return ending.stop_work(state, facts, ending.FOR_NEW_LINE, cause, remark)
