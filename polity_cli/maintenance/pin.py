@@ -1,4 +1,4 @@
-"""The steps of `polity pin` and `polity unpin`. `run/pins.py` and `run/disk_pins.py` have the rules.
+"""Implements `polity pin` and `polity unpin`, following the rules in `run/pins.py` and `run/disk_pins.py`.
 
 Each command changes the work lock, and then waits until the holder reports that it has acted on that term.
 """

@@ -1,8 +1,8 @@
-"""Keeps a node's report in the agent's memory, so that a node with a dead disk can still say so.
+"""Keeps the node's status report in memory, so that a node can still report that its disk has failed.
 
-Each run of a service or a job tells the board what it does (`run/reporter.py`). That entry lasts as long as
-the run's connection. Beyond that, the board remembers each role's definition, a start that has failed,
-and a double mount.
+Each service or job process sends its state to the store (`run/reporter.py`), and that entry lasts as long as
+its connection. After it disconnects, the store still remembers the role's definition, a failed start, and a
+double mount.
 """
 
 import threading

@@ -1,4 +1,4 @@
-"""The part of `judge.py` for pins, missing mounts, restarts in place, and outdated supervisors."""
+"""Reports problems with pins, missing mounts, local restarts and outdated supervisors."""
 
 from collections.abc import Iterator, Mapping
 

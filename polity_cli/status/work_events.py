@@ -1,8 +1,8 @@
-"""What has happened to the work of a service beside the changes of its role.
+"""Collects the events of a service that its role's log does not show, for `polity log`.
 
-A role often moves before its work has stopped, and it stays during a restart for a changed line. So kills,
-such restarts, pins, blocks and unblocks come from the log of the work lock. A node that was cut off could
-write to no log. It has its latest kill, and its latest losses of the quorum, in its report.
+A role often moves before the service has stopped, and it does not move when a changed definition causes a
+restart. Kills, such restarts, pins, blocks and unblocks therefore come from the log of the work lock. A
+partitioned node cannot write to any log, so its latest kill and quorum losses come from its status report.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

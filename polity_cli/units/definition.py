@@ -1,4 +1,4 @@
-"""What `polity service add` has tied to a role."""
+"""Defines the resources and options that `polity service add` has assigned to a role."""
 
 from math import inf
 from typing import NamedTuple

@@ -1,4 +1,7 @@
-"""The text of each file of a tie. `tie.py` says how they work together, and `layout.py` where they are."""
+"""Generates the supervisor unit and the drop-ins of a managed service.
+
+`tie.py` explains how they work together, and `layout.py` decides where they are installed.
+"""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The records between a supervisor and its `Group`: what it wants of the members, and what it sees."""
+"""Defines the requests that a supervisor sends to its `Group`, and the observations that it gets back."""
 
 from collections.abc import Mapping
 from enum import Enum, auto

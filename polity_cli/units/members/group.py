@@ -1,6 +1,7 @@
-"""Does to the members of a tie what its supervisor wishes, and tells it what they do. It decides nothing.
+"""Carries out the supervisor's requests on a service's resources, and reports their state.
 
-systemd may hang, so one thread makes all starts and snapshots, and a `Removal` has threads of its own.
+This module makes no decisions. Calls to systemd may hang, so one background thread performs all starts and
+snapshots, and each `Removal` has its own threads.
 """
 
 import os

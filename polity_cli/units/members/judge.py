@@ -1,4 +1,4 @@
-"""Judges whether a unit of a running tie has ended, and why. These rules are pure."""
+"""Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure."""
 
 from enum import Enum, auto
 from typing import NamedTuple

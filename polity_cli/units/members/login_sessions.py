@@ -1,14 +1,15 @@
 """Finds the login sessions that belong to a service.
 
-With PAMName= or su(1), pam_systemd(8) moves processes from the unit's control group into that of a session.
-Such a session belongs to the service only by one of two proofs, which `find_sessions.sh` reads too:
+With PAMName= or su(1), pam_systemd(8) moves processes from the unit's control group into that of a session. A
+session is attributed to the service only on one of two kinds of evidence, which the shell scripts in
+`guards/` also read:
 
-- The *mark* is a variable of the unit's drop-in, which pam_systemd copies into logind's record.
-- A *claim* is a file that notes a session whose descent from the service was seen. It serves followers,
-  and services that have started before they got the drop-in.
+- The *mark* is a variable in the unit's drop-in, which pam_systemd copies into logind's session record.
+- A *claim* is a file recording that a session was seen to descend from the service. It covers followers, and
+  services that started before the drop-in was installed.
 
-sshd and its like would pass both on to people. So only sessions of the unit's PAMName= count, and those of
-su and its like that have no terminal.
+Services such as sshd would pass both on to interactive users. The only sessions that count are therefore
+those of the unit's own PAMName=, and those of su and similar programs that have no terminal.
 """
 
 import os

@@ -1,7 +1,8 @@
-"""The members of a tie on this machine: its addresses, its named units, and the units that follow those.
+"""Tracks the local resources of a service: its virtual IPs, its listed units and their followers.
 
-Sockets, parts and units with BindsTo= follow a named unit. Each call of `systemctl` may hang while systemd is
-busy, so the thread that keeps the deadlines uses none of the methods that make such calls.
+A *follower* moves with a listed unit: a socket, a part (`parts.py`), or a unit with BindsTo=. Any call to
+`systemctl` may hang while systemd is busy, so the thread that enforces the deadlines must not use the methods
+that make such calls.
 """
 
 import os

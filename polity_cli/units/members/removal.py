@@ -1,6 +1,6 @@
-"""Stops the members of a tie in reverse order, and keeps trying until each of them was seen to be gone.
+"""Stops the resources of a service in reverse order, and retries until each is confirmed to have stopped.
 
-One thread looks and decides. Each command that may take long has a thread of its own.
+One thread polls their state and chooses the next step. Each potentially slow command runs in its own thread.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""What one snapshot has shown of a tie's units, and what follows from that alone. These rules are pure."""
+"""Defines a snapshot of a service's units, and pure functions that interpret a single snapshot."""
 
 from collections.abc import Mapping
 from typing import NamedTuple

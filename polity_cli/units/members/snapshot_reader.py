@@ -1,4 +1,4 @@
-"""Takes the snapshots of one term: the states of the units, and all else that the rules must know of them."""
+"""Takes snapshots of a service's units during one term, with everything that the rules need to know."""
 
 from collections.abc import Mapping
 from contextlib import suppress

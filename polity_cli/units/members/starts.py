@@ -1,15 +1,15 @@
-"""Decides which units the holder starts, and when one of them is down for good. These rules are pure.
+"""Decides which units the holder starts next, and when a unit is permanently down. The rules are pure.
 
-- A named unit starts once those before it are up. One that runs already is accepted as it is.
-- No mount starts over a service that comes after it.
-- Under a pin nothing is judged, and only a person's start starts anything. But a term that begins under a
-  disk pin tries each layer of the disk once.
+- A listed unit starts once the units before it are up. A unit that is already running is accepted as it is.
+- A file system is never mounted while a service listed after it is running.
+- While the service is pinned, failures are ignored and only an operator starts units. As an exception, a term
+  that begins under a disk pin tries once to start each layer of the disk.
 - A term that begins under a pin ignores the starts that the boot or the mounts have caused.
-- After a pin, a stopped service stays stopped while a job of `--with` runs, which may be a cold backup.
-- A clean stop of a service ends the term, but only once no job of `--with` runs.
+- A clean stop of a service ends the term, but not while a `--with` job is running.
+- After an unpin, a stopped service stays stopped while a `--with` job is running, such as a cold backup.
 
-All that polity remembers is in `StartProgress`, so a first start, an adoption, a replacement of the
-supervisor and the end of a pin differ only in what they see. All times are by systemd's clock.
+All state is in `StartProgress`. A first start, an adoption, a supervisor reload and an unpin therefore use
+the same rules, and differ only in what they observe. All times use systemd's clock.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

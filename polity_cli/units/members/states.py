@@ -1,4 +1,4 @@
-"""What the properties of a unit say about it. These rules are pure."""
+"""Interprets the systemd properties of a unit. The functions are pure."""
 
 import os
 import signal

@@ -1,4 +1,7 @@
-"""What one stop has tried so far, and how urgent it is. Each kind of member takes its steps through this."""
+"""Tracks the attempts and the urgency of one stop.
+
+Every kind of resource runs its stop steps through this.
+"""
 
 from collections.abc import Callable
 from concurrent.futures import Future

@@ -1,4 +1,4 @@
-"""Says how long a stop may take under a line of `polity service add`."""
+"""Describes how long a service may take to stop, for the output of `polity service add`."""
 
 from collections.abc import Iterator, Mapping
 from math import inf

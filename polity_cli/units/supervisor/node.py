@@ -1,4 +1,4 @@
-"""What a supervisor works with on its node."""
+"""Bundles the local components and settings that a supervisor depends on."""
 
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 class NodeParts(NamedTuple):
-    """`notify` sends a state to systemd, and raises OSError."""
+    """The dependencies of a supervisor. `notify` sends a state to systemd, and may raise OSError."""
 
     job: Job
     definition: Definition
@@ -36,15 +36,15 @@ class NodeParts(NamedTuple):
     waker: Waker
     notify: Callable[[str], None]
     ending: Stop
-    """Asks the supervisor to end."""
+    """Set when the supervisor should exit."""
     kill_log_file: str
     options: tuple[str, ...] = ()
-    """The line in force, as the node's report has it."""
+    """The options of the running definition, in the format of the status report."""
     change: PendingChange | None = None
     """The change that started this program, unless it is already final."""
 
     def in_background(self, name: str, work: Callable[[], T]) -> Future[T]:
-        """Call `work` in a new thread, whose end wakes the loop."""
+        """Call `work` in a new thread, and wake the main loop when it returns."""
         future: Future[T] = shared_future()
         future.add_done_callback(self.waker.wake)
         self.client.dialer.start_thread(f"polity {name}", partial(complete, future, work))
@@ -55,5 +55,5 @@ class NodeParts(NamedTuple):
         return self.fences[self.definition.fence_kind]
 
     def armed_fence(self) -> Fencing | None:
-        """Return the fence that an earlier program has left armed, perhaps under another line."""
+        """Return the fence that a previous program left armed, possibly under another definition."""
         return next((fence for fence in self.fences.values() if fence.armed_timeout_s()), None)

@@ -1,4 +1,4 @@
-"""Puts the process of a supervisor together, at its first start and after it has replaced itself."""
+"""Assembles and starts a supervisor, both on its first start and after a reload."""
 
 import os
 import sys
@@ -30,21 +30,21 @@ from polity_cli.wire.report import described
 
 
 def supervise(job: Job, definition: Definition, load_settings: Callable[[], Settings]) -> None:
-    """Work until a stop signal. Raises PolityError."""
+    """Run the supervisor until it receives a stop signal. Raises PolityError."""
     tie = _own_tie()
     if replacement.TRIAL_VARIABLE in os.environ:
         load_settings()
         print(replacement.FORMAT, flush=True)
         return
     adopts = adoption.take_request(tie)
-    notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # it is not for the checks, nor for `systemctl`
+    notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # child processes must not inherit it
     if not notify_socket:
         raise _not_by_systemd()
     ending = StopSignal()
     package = replacement.receive()
     if package is not None:
         start_thread("polity missed stop", _notice_missed_stop, tie, ending)
-    kept = {Address(text).ip for text in definition.addresses}  # another prefix is the same address
+    kept = {Address(text).ip for text in definition.addresses}  # ignore the prefix length
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
             address.remove()

@@ -1,4 +1,4 @@
-"""Says what a supervisor does: to systemd, to commands, in the node's report, and to the voters."""
+"""Publishes a supervisor's state to systemd, local commands, the node's status report and the voters."""
 
 from contextlib import suppress
 from functools import partial
@@ -93,7 +93,7 @@ class StatusPublisher:
         is_at_work = decision.state.mode in _AT_WORK
         if is_at_work and self._record is not None and self._record.mode not in _AT_WORK:
             role, _ = facts.leases
-            self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # the wait was no part of the start
+            self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # time the start from here
         elif is_at_work and showing.phase is Phase.STARTING and self._ends_maintenance(decision):
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)
@@ -116,7 +116,7 @@ class StatusPublisher:
             return
         if stopping.ended.unhealthy:
             self.reporter.judge_start(is_excused=stopping.is_excused)
-        if stopping.ended.has_lost_quorum:  # now, because the silent voters delay the end of the term
+        if stopping.ended.has_lost_quorum:  # report it now: releasing is slow without a quorum
             self.reporter.on_lost_quorum(facts.role.lease.tenure.term)
 
     def on_reload_error(self, why: str) -> None:
@@ -126,7 +126,7 @@ class StatusPublisher:
     # These need the agent or the voters, and may take long.
 
     def connect(self, role: str, *, has_replaced: bool) -> None:
-        """Connect to the agent where no run would, and answer the command that waits for a replacement."""
+        """Connect to `polity agent` when no `Run` will do so, and acknowledge a completed reload."""
         is_connected = self._try_to_connect(role)
         if has_replaced:
             self._node.control.announce()
@@ -160,9 +160,9 @@ class StatusPublisher:
             self._unfit.withdraw_earlier(session, node.job.role)
 
     def keep_note(self, stop: Stop) -> None:
-        """Keep a note on why this node does not stand by, and give back seats that were transferred here.
+        """Keep the voters informed of why this node is not a standby, and release seats transferred to it.
 
-        The note is for nodes with a hook, which have no report.
+        The note is needed on nodes that vote through a hook, because they send no status report.
         """
         noted = ""
         while not stop.is_set():

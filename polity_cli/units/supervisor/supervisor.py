@@ -1,7 +1,7 @@
-"""The one loop of a supervisor: observe, decide, act, report, and sleep.
+"""Runs the main loop of a supervisor: observe, decide, act, report and sleep.
 
-`rules/` decides. This thread keeps the deadlines, so it waits neither for the voters nor for systemd. Any
-exception ends the process, so that systemd ends the units.
+`rules/` makes the decisions. This thread enforces the deadlines, so it never waits for the voters or for
+systemd. Any exception terminates the process, which makes systemd stop the units.
 """
 
 from contextlib import closing
@@ -66,7 +66,7 @@ class Supervisor:
         """Why the latest decision could not be carried out."""
 
     def serve(self, inherited: HandoverState | None = None, *, adopts: bool = False) -> None:
-        """Work until the node's `ending` is set. Raises PolityError, also if a member is still here then."""
+        """Run until `ending` is set. Raises PolityError, for example if a resource cannot be stopped."""
         node = self._node
         node.control.orders.wake = node.waker.wake
         node.group.on_patrol = self._fitness.wake_at_change
@@ -95,7 +95,7 @@ class Supervisor:
         return decision
 
     def _begin(self, inherited: HandoverState | None, *, adopts: bool) -> None:
-        """Set the first state. Unless it inherits or adopts, a supervisor first clears its node."""
+        """Set the initial state. Except in a reload or adoption, leftover resources are stopped first."""
         node = self._node
         state = self._state = self._state._replace(stopped_s=node.group.noted_stop_s())
         if inherited is not None:
@@ -156,7 +156,7 @@ class Supervisor:
         )
 
     def _trouble(self, shutdown: ShutdownNotice | None) -> EligibilityProblem | None:
-        """Return what has failed with the members here, or else what would keep them from starting."""
+        """Return the failure that affects the active resources or, on a standby, would prevent a start."""
         if self._state.mode in _WITH_MEMBERS:
             return trouble_of(self._error) if self._error else self._storage.trouble()
         if shutdown is not None:
@@ -181,7 +181,7 @@ class Supervisor:
         self._storage.follow(state.mode, is_adopting=self._adoption is not None)
 
     def _act(self, decision: Decision) -> None:
-        """Set timers, members and checks. If that fails for running work, the next decision stops it."""
+        """Apply the decision. If that fails while the service is running, the next decision stops it."""
         self._note_kill()
         self._error = None
         for renewals in (self._role.renewals, self._custody.renewals):

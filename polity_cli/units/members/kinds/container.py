@@ -1,4 +1,4 @@
-"""A service that calls Docker or Podman, as a member. `members/containers.py` deals with the engine."""
+"""Manages a unit that runs a Docker or Podman container. `members/containers.py` talks to the engine."""
 
 from collections.abc import Iterator
 from functools import partial

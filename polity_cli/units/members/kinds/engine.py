@@ -1,4 +1,4 @@
-"""Docker's daemon as a member. It answers for all of its containers, which may outlive it."""
+"""Manages the Docker daemon as a resource. It has stopped only when all its containers have stopped too."""
 
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
-"""What the rules answer: the next state, and all that should be so in it.
+"""Defines the output of the rules: the supervisor's next state, and the desired state of what it controls.
 
-A decision states what it wants, and not what has changed. So no step depends on what an earlier step, or an
-earlier program, has left behind.
+A decision describes the complete desired state rather than a change. No step therefore depends on what an
+earlier step or an earlier program left behind.
 """
 
 from enum import Enum, auto
@@ -16,40 +16,40 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.report import Phase
 
 RETRY_S = 1.0
-"""Between two attempts to reach the voters, of which hooks bear one a second."""
+"""The delay between attempts to reach the voters. Hook voters can handle about one query per second."""
 
 
 class Readiness(NamedTuple):
-    """Whether the members have come up since their latest start. The times are by systemd's clock."""
+    """Tracks whether the resources have come up since their last start. Times use systemd's clock."""
 
     changed_s: float = 0.0
-    """When a member last began to start or to stop. The start period counts from here."""
+    """When a unit last began to start or stop. The health check's start period begins here."""
     passed_s: float = -inf
     """The latest `changed_s` after which a health check has passed."""
     started_s: float = 0.0
     up_since_s: float = inf
-    """When the members were first up after `started_s`."""
+    """When all resources were first up after `started_s`."""
 
 
 class Stopping(NamedTuple):
-    """Why and how the members are stopped."""
+    """The reason for a stop, and its time limits."""
 
     ended: Ended = Ended(0)
     began_s: float = 0.0
     kill_at_s: float = inf
     may_last: bool = False
-    """Whether `BackgroundTask.EXTEND_STOP` may put the kill off."""
+    """Whether `BackgroundTask.EXTEND_STOP` may postpone the kill."""
     is_sick: bool = False
-    """Whether failed health checks excuse a stop command that fails."""
+    """Whether a failing stop command is tolerated, because the health checks had already failed."""
     is_excused: bool = False
     """Whether a failure does not count as a failed start."""
     ends_work: bool = False
-    """Whether this ends the work under a lock. Otherwise a pin of that lock stays."""
+    """Whether to release the work lock even if it is pinned. Otherwise a pinned lock is kept."""
     is_for_order: bool = False
 
 
 class RuleState(NamedTuple):
-    """All that the rules remember."""
+    """The state that the rules carry from one decision to the next."""
 
     mode: Mode
     since_s: float
@@ -57,9 +57,9 @@ class RuleState(NamedTuple):
     readiness: Readiness = Readiness()
     stopping: Stopping = Stopping()
     stopped_s: float = 0.0
-    """By systemd's clock. A person has stopped a service, and only a later start undoes that. Else 0."""
+    """When an operator stopped the service, on systemd's clock, or 0. Only a later start clears it."""
     lock_term: int = 0
-    """The latest term of the work lock whose pin, or lack of a pin, is in force."""
+    """The latest term of the work lock whose pinned or unpinned state this node has applied."""
     blocks_starts: bool = False
     """Whether a pin with --no-start is in effect."""
     suspends_pause: bool = False
@@ -67,7 +67,7 @@ class RuleState(NamedTuple):
 
 
 class BackgroundTask(Enum):
-    """Work that needs the voters. Each runs in a thread, again and again for as long as it is wanted."""
+    """A task that needs the voters. Each runs in a thread, and is repeated while decisions request it."""
 
     STAND = auto()
     CHECK_ADOPTION = auto()
@@ -80,7 +80,7 @@ class BackgroundTask(Enum):
     EXTEND_STOP = auto()
     NOTE_UNFIT = auto()
     DROP_ROLE = auto()
-    """Give the role back although its work is still here."""
+    """Release the role although resources are still active."""
     RELEASE_LOCK = auto()
     FREE_LOCKS = auto()
     RELEASE_ROLE = auto()
@@ -89,7 +89,10 @@ class BackgroundTask(Enum):
 
 
 class Timers(NamedTuple):
-    """What ends the work if this process fails. The times are by `boottime_s`, and None leaves a timer."""
+    """The timers that stop the service if this process fails.
+
+    Times use `boottime_s`. None leaves a timer unchanged.
+    """
 
     systemd_s: float = inf
     fence_s: float | None = None
@@ -105,18 +108,18 @@ NO_TIMERS = Timers(fence_s=inf)
 
 
 class HealthCheckPlan(NamedTuple):
-    """The health checks of the members as they run since `Readiness.changed_s`."""
+    """How to run the health checks for the start at `Readiness.changed_s`."""
 
     changed_s: float
     has_passed: bool
     may_count: bool
-    """Whether a snapshot has shown that the failures so far belong to no later start."""
+    """Whether results may be counted, because a snapshot has shown that no restart explains them."""
     probes: bool = False
     """Whether a passed check is awaited, so that extra checks should run ahead of the interval."""
 
 
 class SupervisorStatus(NamedTuple):
-    """What the supervisor says of itself."""
+    """The state that the supervisor publishes."""
 
     text: str
     phase: Phase | None = None
@@ -124,7 +127,7 @@ class SupervisorStatus(NamedTuple):
     why: str = ""
     level: int = DEBUG
     note: str = ""
-    """For `BackgroundTask.NOTE_UNFIT`."""
+    """The reason that `BackgroundTask.NOTE_UNFIT` sends to the voters."""
     without_mount: tuple[str, ...] = ()
     is_down: bool = False
     missing_layer: str = ""
@@ -145,12 +148,12 @@ class Decision(NamedTuple):
     errands: tuple[BackgroundTask, ...] = ()
     checking: HealthCheckPlan | None = None
     replaces: bool = False
-    """Whether to execute the program of the pending order now."""
+    """Whether to execute the new program of the pending reload now."""
     answer: str | None = None
-    """Ends the pending order: why it has failed, or ""."""
+    """The reply to the pending request: an error, "" for success, or None to keep it pending."""
     remarks: tuple[LogLine, ...] = ()
     wake_s: float = inf
-    """When the decision changes without any event."""
+    """When to decide again if no event occurs first."""
     rolls_back: str = ""
     """The failure for which the pending change must be rolled back."""
     keeps_change: bool = False
@@ -163,7 +166,7 @@ class Decision(NamedTuple):
 
 
 class Transition(NamedTuple):
-    """Leaves the decision to the function of another mode. `why` goes to the log."""
+    """A switch to another mode, whose rule then makes the decision. `why` is logged."""
 
     mode: Mode
     state: RuleState

@@ -1,4 +1,8 @@
-"""The modes that end a term, or clear a node without one: stop, check, disarm, and only then give back."""
+"""Defines the rules for ending a term, and for cleaning up a node that has none.
+
+The order is always the same: stop the resources, verify the stop, disarm the fence, and only then release the
+work lock and the role.
+"""
 
 import signal
 from logging import ERROR, INFO
@@ -31,7 +35,7 @@ from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.wire.report import STEADY_S, Phase
 
 ASKED = Ended(0, stopped_by=signal.SIGTERM)
-"""The end of work that a person or a shutdown has stopped. It is not finished."""
+"""The result of a stop by an operator or a shutdown. The service does not count as finished."""
 FOR_NEW_LINE = ASKED._replace(stop_cause=reasons.CHANGED)
 FOR_QUORUM_SHUTDOWN = ASKED._replace(stop_cause=reasons.QUORUM_SHUTDOWN)
 FOR_PAUSE = Ended(ROLE_LOST, lost="its pin has ended, and it is paused")
@@ -39,7 +43,7 @@ _WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)
 SLOW_STOP_S = 90.0
 """Any stop that takes longer is reported. It is systemd's default limit."""
 _LAST_ATTEMPTS = 2
-"""To give the lock back, if the supervisor must end. Its successor tries again."""
+"""How often an exiting supervisor tries to release the lock. The next supervisor tries again."""
 _MAY_GET_LOCK = (BackgroundTask.TAKE_LOCK, BackgroundTask.RESUME_LOCK)
 _BEFORE_GIVING_BACK = (
     *_MAY_GET_LOCK,
@@ -49,7 +53,7 @@ _BEFORE_GIVING_BACK = (
 )
 
 
-# The ways into a stop
+# Transitions into a stop
 
 
 def lost(why: str) -> Ended:
@@ -57,8 +61,8 @@ def lost(why: str) -> Ended:
 
 
 def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -> Transition:
-    """End whatever is here although this process has started nothing."""
-    # If the fence is armed, an earlier supervisor has died at work, and the reset is near.
+    """Stop any resources that are active although this process has not started them."""
+    # An armed fence means that the previous supervisor died while running, so a reset is imminent.
     limit_s = 0 if facts.timers.is_armed else facts.job.bounds.longest_s
     stopping = Stopping(ended, facts.now_s, facts.now_s + limit_s)
     return Transition(
@@ -73,10 +77,10 @@ def fail(state: RuleState, facts: Facts, why: str) -> Transition:
 
 
 def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: LogLine) -> Transition:
-    """End a term.
+    """Begin to stop the service, which ends the term.
 
-    The work lock keeps other supervisors waiting, so a stop gets the units' own time. But a plain tie may
-    also have standbys that ignore the lock, and wait only for the lease of the role.
+    The work lock keeps other supervisors waiting, so the units get their own stop timeouts. However, a plain
+    service may have older standbys that ignore the lock and wait only for the role's lease.
     """
     role, lock = facts.leases
     keeps_pin = state.mode is Mode.PINNED and not lock.lost
@@ -94,7 +98,7 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
     )
     progress = (
         state.progress if state.mode is Mode.RUNNING else StartProgress()
-    )  # under a pin nothing is judged
+    )  # stops are not tracked while pinned
     state = state._replace(stopping=stopping, progress=progress)
     return Transition(Mode.STOPPING, state, f"stops the service, because {why}", remarks)
 
@@ -126,13 +130,13 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
     else:
         showing = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
     decision = _pressing(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
-    if facts.role.lease is not None and not facts.role.is_dropped:  # a holder seems to do its work
+    if facts.role.lease is not None and not facts.role.is_dropped:  # a held role would look healthy
         decision = decision.with_errand(BackgroundTask.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
 
 
 def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
-    """Note a person's stop that came so shortly before the end of the term that no snapshot had shown it."""
+    """Record an operator's stop that came too close to the end of the term for earlier snapshots to show."""
     members = facts.members
     if members.duty is not ResourceGoal.STOP or members.snapshot is None or not state.progress.marks:
         return state
@@ -147,7 +151,7 @@ def _gone(state: RuleState) -> Transition:
 
 
 def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
-    """Keep the lock, hurry when half of the time is over, and kill at its end."""
+    """Continue a stop: keep the lock, stop all units at once halfway to the limit, and kill at the limit."""
     now_s = facts.now_s
     lock = facts.lock.lease
     own_limit_s = max(state.stopping.kill_at_s, facts.role.stop_covered_s)
@@ -223,7 +227,7 @@ def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
-    """Give all back, and leave the members alone until `polity service remove` ends this process."""
+    """Release lock and role, and leave the resources running until `polity service remove` finishes."""
     text = f"has let go of {facts.definition.text}, which keeps running"
     why = "`polity service remove --keep-running` has not finished"
     resting = Decision(
@@ -241,13 +245,13 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def ended(state: RuleState, facts: Facts) -> Decision:
-    """Leave the fence as it is. A person's stop ends with the supervisor, whose next start undoes it."""
+    """Exit without changing the fence. Forget an operator's stop, so that a new supervisor is a standby."""
     text = f"blocked: {facts.members.stop.left}" if state.stopping.ended.may_run_on else "has ended"
     return Decision(state._replace(stopped_s=0.0), SupervisorStatus(text), Timers())
 
 
 def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
-    """Give back the lock, and then the role, even if the former has failed. Returns None when all is done."""
+    """Release the lock and then the role, even if the first step fails. Return None when both are done."""
     lock = facts.lock
     if any(errand in facts.busy for errand in _BEFORE_GIVING_BACK):
         return decision

@@ -1,4 +1,4 @@
-"""All that a supervisor knows at one moment, as the rules get it. The times are by `boottime_s`."""
+"""Defines the input of the rules: everything a supervisor knows at one moment. Times use `boottime_s`."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -38,15 +38,15 @@ class LeaseFacts(NamedTuple):
 class OwnRoleFacts(NamedTuple):
     lease: LeaseFacts | None = None
     news: str = ""
-    """What the run that stands by has last said."""
+    """The latest status message from the `Run` that is waiting for the role."""
     is_waiting: bool = False
-    """Whether it knows why it does not get the role."""
+    """Whether that `Run` has learned why it has to wait."""
     awaits_retry: bool = False
     """Whether the only reason is the delay after a failed start."""
     has_won: bool = False
-    """Whether that run has the role. It may still wait for the lease of the earlier holder."""
+    """Whether that `Run` has won the role. It may still be waiting for the previous holder's lease."""
     unhealthy: str = ""
-    """Why the health checks have failed for good."""
+    """The health check failure that used up the retries, or ""."""
     stop_covered_s: float = 0.0
     """The result of `BackgroundTask.EXTEND_STOP`."""
     is_dropped: bool = False
@@ -56,15 +56,15 @@ class LockFacts(NamedTuple):
     lease: LeaseFacts | None
     lapses: bool
     is_owed: bool
-    """Whether this node may have a lock that it must give back once no member is here."""
+    """Whether this node may hold a lock that it must release once all resources have stopped."""
     is_kept_for_pin: bool
-    """Whether a lock is still pinned to this node, although its work is gone."""
+    """Whether a lock is still pinned to this node, although the service has stopped."""
     lacks_polity: bool
-    """Whether no polity was known when the locks were to be freed, as after the loss of the ledger."""
+    """Whether the locks could not be released because no cluster was known, as after losing the ledger."""
     news: str
-    """Why the lock was not yet taken, or not yet given back."""
+    """Why the lock has not been acquired or released yet."""
     failures: int
-    """How many attempts to give it back have failed."""
+    """The number of failed attempts to release the lock."""
 
 
 class AdoptionFacts(NamedTuple):
@@ -74,26 +74,26 @@ class AdoptionFacts(NamedTuple):
 
 class TimerFacts(NamedTuple):
     wanted: Timers | None
-    """By the latest decision."""
+    """The timers that the latest decision requested."""
     in_force: Timers | None
-    """The same, once all of them are set."""
+    """Equal to `wanted` once all timers are set, and None until then."""
     is_armed: bool
 
 
 class EligibilityProblem(NamedTuple):
-    """Why this node cannot do the work."""
+    """A reason why this node cannot run the service."""
 
     why: str
     hint: str = ""
     is_excused: bool = False
-    """Whether the node checks this cause before it stands by again."""
+    """Whether the node rechecks this before becoming a standby, so it need not count as a failed start."""
 
 
 class OrderFacts(NamedTuple):
     order: AnyOrder
     since_s: float
     error: str = ""
-    """Why it cannot be carried out with the role."""
+    """Why the request cannot be carried out while this node holds the role."""
 
 
 class CheckFacts(NamedTuple):

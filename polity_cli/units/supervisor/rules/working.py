@@ -1,7 +1,7 @@
-"""The two modes in which the members may run.
+"""Defines the rules for RUNNING and PINNED, the two modes in which the resources may run.
 
-A pin (`run/pins.py`) is a tenure of the work lock, and the mode PINNED says that it is in force here. After a
-pin the timers run again first, and only then does this node propose a lock that can lapse.
+A pin (`run/pins.py`) is a tenure of the work lock, and PINNED means that it has taken effect on this node.
+After an unpin, the node first restarts its timers, and only then proposes a lock that can expire.
 """
 
 from logging import INFO, WARNING
@@ -35,7 +35,7 @@ _TIMERS_POLL_S = 0.02
 
 
 def begin(state: RuleState, facts: Facts) -> Transition:
-    """Begin the work, with role and lock."""
+    """Start running the service, now that this node holds both the role and the work lock."""
     role, lock = facts.leases
     now_s = facts.members.now_s
     progress = state.progress if facts.adoption else StartProgress.all_due(facts.definition.units, now_s)
@@ -96,7 +96,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         )
     if not lacks_lease:
         return _obeying(decision, facts)
-    # An order waits, because the lock's next term would end a longer lease.
+    # Requests must wait, because the lock's next term would cancel a lease extended for a reload.
     is_safe = facts.timers.in_force == timers or BackgroundTask.RESTORE_LEASE in facts.busy
     return decision.with_errand(BackgroundTask.RESTORE_LEASE) if is_safe else decision
 
@@ -112,7 +112,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
             blocks_starts=disk_pins.blocks_starts(lock.tenure),
         )
     elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
-        # This stop needs no deadline, because the lock still cannot lapse.
+        # This stop needs no deadline, because the lock still cannot expire.
         remark = LogLine(INFO, f"{role.name} is no longer pinned, and is paused again")
         return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", remark)
     timers = deadlines.under_pin(lock, facts.now_s)
@@ -132,7 +132,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     if state.blocks_starts or step.progress.is_preparing_pin:
         step = step._replace(wish=step.wish._replace(blocks_starts=True, looks_again=begins_block))
     if _may_unpin(role, lock) and facts.timers.wanted != timers:
-        # An earlier snapshot could show a unit as running that a person has stopped under the pin.
+        # An older snapshot could still show a unit that an operator stopped during the pin as running.
         step = step._replace(wish=step.wish._replace(looks_again=True))
     # Only a snapshot from after the block proves that no service has started.
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block)
@@ -144,7 +144,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:
-    """Return whether the pin is over, and a deadline would stop no work."""
+    """Return whether the pin has ended, and both leases are fresh enough to enforce the deadline again."""
     return not lock.tenure.is_pinned and lock.is_fresh and role.is_fresh and role.other_tenure is None
 
 
@@ -161,7 +161,7 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
 def _working(
     state: RuleState, facts: Facts, step: StartStep, timers: Timers, *, is_settled: bool
 ) -> Decision:
-    """Return the decision for a step of the members. `is_settled` says that the mode fits the lock."""
+    """Build the decision for a start step. `is_settled` means that the mode matches the lock's tenure."""
     _, lock = facts.leases
     members = facts.members
     are_timers_set = facts.timers.in_force == timers
@@ -191,7 +191,7 @@ def _working(
 
 
 def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
-    """Derive the start period from when each member last started, also if polity did not start it."""
+    """Derive the start period from when each unit last started, even if polity did not start it."""
     snapshot = facts.members.snapshot
     if snapshot is None:
         return earlier
@@ -249,7 +249,7 @@ def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> Supervisor
 
 
 def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
-    """Return why the members are not up although all units run, or ""."""
+    """Return why the service is not up although all its units are running, or ""."""
     if not facts.members.are_addresses_set:
         return "a virtual IP is not assigned"
     if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two snapshots
@@ -260,7 +260,7 @@ def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
 
 
 def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
-    """Take up a pending order, once no start is on its way that the next program would not know of."""
+    """Handle a pending request, but not during a start that the next program would not know about."""
     wish = decision.members
     if facts.pending is None or not facts.members.is_current or wish.starts or wish.looks_again:
         return decision
