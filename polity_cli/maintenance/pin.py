@@ -165,7 +165,7 @@ class Pinning:
         elif seat in self.disk_pins and (starters := case.holder_report.started_by):
             self.warnings.append(
                 f"{', '.join(starters)} can start {seat} on {case.lock.holder} while you work on its data. "
-                f"To block all starts, run `polity pin {shell_word(seat)} --no-start`"
+                f"To block all starts, run `polity pin --no-start {shell_word(seat)}`"
             )
         if seat not in self.disk_pins:
             self.warnings.extend(self._state_warnings(case))

@@ -314,9 +314,9 @@ def _pin_words(seat: str) -> str:
 
 def _repair_words(case: Case, node: str) -> str:
     role, _ = split_seat(case.seat)
-    option = "" if _nodes_without_no_start(case) else " --no-start"
+    words = "pin" if _nodes_without_no_start(case) else "pin --no-start"
     word = shell_word(role)
-    return f"polity pause {word} && polity pin {shell_option('--on', node)} {word}{option}"
+    return f"polity pause {word} && polity {words} {shell_option('--on', node)} {word}"
 
 
 def unpin_words(seat: str) -> str:

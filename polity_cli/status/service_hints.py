@@ -26,9 +26,9 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
     if can_pin_disk and any(_may_be_damaged_data(found.work, reason) for found in facts.reported):
         # A pin alone would keep a server running that is between two failures.
-        option = " --no-start" if all(found.work.can_block_starts for found in facts.reported) else ""
+        words = "pin --no-start" if all(found.work.can_block_starts for found in facts.reported) else "pin"
         hint += (
-            f". To repair its data, if that is the cause, `polity pause {word} && polity pin {word}{option}` "
+            f". To repair its data, if that is the cause, `polity pause {word} && polity {words} {word}` "
             "stops the service and mounts its disk"
         )
     return hint

@@ -456,7 +456,9 @@ def test_a_service_that_starts_nowhere_is_repaired_on_its_disk(site, add, disks)
         host.do("touch /run/damaged")
     db1.do("systemctl kill -s KILL books")
     wait_for(
-        lambda: "`polity pause books && polity pin books`" in db3.run("polity status").stdout, 60, "the hint"
+        lambda: "`polity pause books && polity pin --no-start books`" in db3.run("polity status").stdout,
+        60,
+        "the hint",
     )
     assert "its service is not started" in db3.do("polity pin books --on db2")
     db2.do("mountpoint /var/data && touch /var/data/restored")

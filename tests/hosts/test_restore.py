@@ -34,7 +34,9 @@ def test_a_damaged_database_is_restored(new_site):
     db1.do("runuser -u postgres -- pg_basebackup -c fast -Ft -X fetch -D - >/var/backups/base.tar")
 
     db1.do("rm /var/lib/postgresql/15/main/global/pg_control; systemctl kill -s KILL postgresql@15-main")
-    wait_for(lambda: "polity pin db" in db1.run("polity status").stdout, 120, "the hint at a restore")
+    wait_for(
+        lambda: "polity pin --no-start db" in db1.run("polity status").stdout, 120, "the hint at a restore"
+    )
     db1.do("\n".join(recipe_pages.commands("postgresql", "Restore a backup")), timeout_s=240)
     wait_for(lambda: db1.run(f"{_SQL} 'table orders'").stdout == "42\n", 120, "the restored row")
     wait_for(lambda: db1.run("polity status").returncode == 0, 120, "a status without an error")

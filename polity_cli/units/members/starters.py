@@ -30,7 +30,7 @@ def warnings(definition: Definition) -> Iterator[str]:
         if found := _outside_starters(unit, definition):
             yield (
                 f"{', '.join(found)} can start {unit} while it is stopped for a restore or a cold backup. "
-                f"For such work, block all starts with `polity pin {shell_word(definition.role)} --no-start`"
+                f"For such work, block all starts with `polity pin --no-start {shell_word(definition.role)}`"
             )
 
 
