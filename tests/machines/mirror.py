@@ -233,7 +233,7 @@ def page_metrics_and_messages(trial: Mirror) -> None:
     trial.lose_link()
     trial.wait(lambda: monitoring.synced_ratio() == 0, "the metric of a broken mirror")
     monitoring.expect_on_page(f"is degraded.*only up-to-date copy is on {trial.holder.name}", "broken.png")
-    monitoring.expect_message("WARN.* mirror r0 of db is broken")
+    monitoring.expect_message("WARN.* mirror r0 of db is degraded")
     _begin_slow_resync(trial)
     trial.wait(lambda: 0.05 < monitoring.synced_ratio() < 0.99, "the metric of a resync")
     monitoring.expect_on_page("is resyncing to db.: \\d+% done", "resync.png")

@@ -161,7 +161,7 @@ def test_a_running_service_keeps_its_process_and_no_other_host_starts_it(site: S
     db3.do("systemctl start proxy cache")
     starts = (site.shared / "starts").read_text()
     # With one fork, the first host would always win the role.
-    options = "--forks=1", "--start-at-task=Where the services run"
+    options = "--forks=1", "--start-at-task=Find running services"
     work = {"polity_services": [["cache"], ["proxy"]], "polity_jobs": []}
     unclear = Play(site, *options, **work)
     assert "It runs on db2, db3" in unclear.said

@@ -128,7 +128,7 @@ def test_the_reboots_halt_at_a_sick_node_and_leave_an_operators_drain(site: Site
     db2.do("systemctl start --no-block reboot-in-turn")
     wait_for(lambda: waiting(db2) == ["db2"], 60, "db2 to wait")
     db1.do(f"rm {BROKEN}; systemctl daemon-reload; systemctl start polity-service@nginx")
-    wait_until_said(site, f"the reboots wait for db1: {CHECK} ends", db1)
+    wait_until_said(site, f"the reboots wait for db1: {CHECK} exited", db1)
     assert power.rebooted == ["db1"]
     db2.do("polity-reboot cancel")
 
