@@ -363,7 +363,7 @@ class Agent:
         self._set_votes(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node)
-        status = f"voting as {node}" if self._votes else (f"serving as the non-voter {node}")
+        status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
         if not self._votes:
             self._record_follower.fetch_soon()
         logger.info("%s with %s", status, self._ledger.path)
@@ -571,8 +571,8 @@ def _check(ledger: Ledger) -> None:
     if damages:
         raise LedgerError(
             f"the ledger {ledger.path} is damaged: {damages[0]}",
-            hint="this node cannot vote. Move the file away (keep it) and restart `polity agent`; the node "
-            "then becomes a new voter",
+            hint="this node cannot vote, because the ledger stores its votes. Move the file away (keep it) "
+            "and restart `polity agent`; the node then becomes a new voter",
         )
     ledger.check_writable()
 

@@ -107,7 +107,11 @@ class Polity:
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
         if serf is None and events is not None:
-            raise BadInput("events need the SerfClient that streams them", hint="call Polity(serf, events)")
+            raise BadInput(
+                "events need the SerfClient that streams them",
+                hint="call Polity() without events, or call Polity(serf, events) with the client that "
+                "opened the stream: serf = polity_cli.serf.SerfClient.connect()",
+            )
         if serf is not None and (rpc_addr or rpc_auth_file):
             raise BadInput(
                 "a SerfClient has its own address and token", hint="omit rpc_addr and rpc_auth_file"

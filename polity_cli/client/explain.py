@@ -62,7 +62,8 @@ def error_of(
             if purpose is Purpose.FORGET and tenure.is_paused:
                 return GuardFailed(
                     f"{role} is paused, so it was not forgotten",
-                    hint="stop the job or service on all nodes first, and then run `polity resume`",
+                    hint="stop the job or service on all nodes first, and then run `polity resume "
+                    f"{shell_word(role)}`",
                 )
             if purpose is Purpose.FORGET:
                 return GuardFailed(
@@ -111,7 +112,10 @@ def error_of(
 
 
 def paused(role: str, tenure: Tenure) -> Paused:
-    hint = "`polity status` shows when and why it was paused; to continue, run `polity resume`"
+    hint = (
+        "`polity status` shows when and why it was paused; to continue, run `polity resume "
+        f"{shell_word(role)}`"
+    )
     return Paused(f"{role} is paused (term {tenure.term})", holder=PAUSED, term=tenure.term, hint=hint)
 
 

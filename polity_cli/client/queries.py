@@ -72,7 +72,8 @@ def learn_electorate(
         )
     raise NoQuorum(
         NOBODY_ANSWERED,
-        hint="run `polity doctor` on each voter to check that `polity agent` or the hook is working",
+        hint="run `polity doctor` on each voter to check that `polity agent` or Serf's event handler "
+        "polity-hook is working",
     )
 
 

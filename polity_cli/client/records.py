@@ -82,8 +82,8 @@ class ElectorateRecords:
                 f"no cluster state was found on {', '.join(answered)}, and {', '.join(silent)} did not "
                 "answer",
                 hint="run `polity doctor` on the nodes that did not answer, and try again. A node that has "
-                "lost its ledger gets the voter list from them; use `polity found` only for a new "
-                "cluster",
+                "lost its ledger (its record of votes) gets the voter list from them; use `polity "
+                "found` only for a new cluster",
             )
         if any(node.expects for node in members):
             return NotFounded("the cluster is not bootstrapped yet", hint=JOIN_HINT)
@@ -94,7 +94,9 @@ class ElectorateRecords:
             )
         return NotFounded(
             "no polity cluster has been bootstrapped on these nodes",
-            hint="run `polity found`, or let the first `polity elect ROLE` bootstrap the cluster",
+            hint="if this cluster has worked before, do not bootstrap it again: run `polity doctor` on "
+            "each voter to check its state directory. For a new cluster, run `polity found`, or let "
+            "the first `polity elect ROLE` bootstrap the cluster",
         )
 
     def reread(self, known: Electorate) -> Electorate:

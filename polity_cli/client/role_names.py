@@ -146,8 +146,10 @@ class RoleNames:
         if other is not None:
             raise BadInput(
                 f"no node has held {role} yet, but a role in use looks the same: {shell_word(other)}",
-                hint="its name contains an invisible character, so copy it from this message. To switch to "
-                f"the plain name, release that role and run `polity forget {shell_word(other)}`",
+                hint="the existing name contains an invisible character, so copy it from this message into "
+                "your command. To switch to the plain name, stop whatever uses the existing role, run "
+                f"`polity resign {shell_word(other)}` on its holder, and run `polity forget "
+                f"{shell_word(other)}`",
             )
 
     def note_on_case(self, role: str, won: Tenure) -> str:

@@ -141,8 +141,8 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
         return Busy(
             f"{text} by runs on {session.node}",
             hint=Hint(
-                "use --wait to wait for a free seat",
-                for_library="pass wait=True to wait for a free seat",
+                "use --wait to wait for a free seat (one of the role's places for a holder)",
+                for_library="pass wait=True to wait for a free seat (one of the role's places for a holder)",
             ),
         )
     members = session.last_members or session.members()

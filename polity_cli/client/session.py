@@ -582,8 +582,8 @@ class Session:
             if at_least > population:
                 raise BadInput(
                     f"the quorum function asks for {at_least} of {population} votes",
-                    hint="it may require more votes than the cluster's quorum rule, but no more than the "
-                    "number of voters",
+                    hint="change the quorum_func that your program passes to Polity, so that it returns at "
+                    f"most {population}, the number of voters",
                 )
             return run_operation(
                 self.voters,

@@ -27,7 +27,7 @@ def file_of(state_dir: str, namespace: str, node: str, kind: str) -> str:
 def unwritable(path: str, error: OSError) -> BadConfiguration:
     """Return the error for a file in the state directory that cannot be written."""
     if error.errno in (ENOSPC, EDQUOT):
-        hint = "free some space, but do not delete the ledger"
+        hint = "free some space, but do not delete the ledger (polity's database)"
     else:
         hint = Hint(
             "run the command as the owner of the directory, or choose another one with --state-dir or "

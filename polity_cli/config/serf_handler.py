@@ -53,4 +53,4 @@ def state_dir_obstacle(settings: Settings, serf_uid: int | None) -> str:
         return ""
     user = account_name(serf_uid) or str(serf_uid)
     fix = shlex.join(["install", "-d", "-o", user, str(folder)])
-    return f"the hook runs as Serf's user {user}, who cannot write to {folder}: as root, run `{fix}`"
+    return f"polity-hook runs as Serf's user {user}, who cannot write to {folder}: as root, run `{fix}`"

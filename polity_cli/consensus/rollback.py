@@ -131,7 +131,7 @@ def rollback_advice(nodes: Iterable[str]) -> str:
     if len(names) > 1:
         what = "their ledgers were rolled back to an older state, so their votes do not count"
     return (
-        f"{', '.join(names)}: {what}. Stop `polity agent` or the hook there, move the ledger away, and "
-        f"start it again. Then run `polity voters add {shell_word(*names)}`, unless `polity agent` has "
-        "already added the new voter"
+        f"{', '.join(names)}: {what}. Stop `polity agent` there (or Serf, if it uses polity-hook), move the "
+        "ledger away (`polity doctor` shows the path of this file), and start the program again. Then run "
+        f"`polity voters add {shell_word(*names)}`, unless `polity agent` has already added the new voter"
     )

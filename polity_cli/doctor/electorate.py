@@ -77,7 +77,8 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
     faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
     for name, fault in faults.items():
         advice = (
-            "free space on that disk or repair it. Never delete the ledger, which stores the node's votes"
+            f"free space on the disk with polity's state directory, or repair it; `polity doctor` on {name} "
+            "shows the path. Never delete the ledger, which stores the node's votes"
         )
         yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
     writers = {name: page for name, page in present.items() if name not in faults}
@@ -238,8 +239,9 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
             FAIL if node in copies else WARN,
             text,
             "votes from a copied ledger do not count. On the node with the copy, stop `polity agent` (or "
-            "Serf, if it uses the hook), move its ledger away, and start it again. If the node is not added "
-            "automatically, run `polity voters add NODE`",
+            "Serf, if it uses polity-hook), move its ledger away (`polity doctor` there shows the path of "
+            "this file), and start the program again. If the node is not added automatically, run `polity "
+            "voters add NODE`",
         )
 
 
@@ -256,6 +258,9 @@ def _check_record(electorate: Electorate, node: str, present: Present) -> Findin
         )
     if len(records | {mine.digest}) > 1:
         text = f"the voters have different copies of voter list version {newest}"
-        advice = "a ledger was modified or copied; compare the output of `polity voters` on each node"
+        advice = (
+            "a ledger (a node's record of votes) was modified or copied; compare the output of "
+            "`polity voters` on each node"
+        )
         return Finding("record", FAIL, text, advice)
     return Finding("record", OK, f"{node} has voter list version {newest}, like the other nodes")

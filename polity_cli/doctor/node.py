@@ -56,7 +56,8 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "state directory",
             WARN,
             f"{path} is on {kind}, which loses its content at a reboot",
-            "move it to a disk: a voter that loses its ledger cannot vote until it is added again",
+            "move it to a disk, and set POLITY_STATE_DIR (--state-dir) to the new path: a voter that loses "
+            "its ledger (its record of votes) cannot vote until it is added again",
         )
     elif space.disk_fault or space.is_disk_low:
         yield Finding(
@@ -217,7 +218,7 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"
     elif program == "polity agent":
-        advice = "see its log (journalctl -u polity), and restart it"
+        advice = "see its log (journalctl -u polity), and restart it with `systemctl restart polity`"
     else:
         advice = state_dir_obstacle(settings, read_serf_config(settings.rpc_addr).uid) or (
             "Serf runs its event handlers one at a time, so look for `Script ... slow` in its log. For "
@@ -257,7 +258,10 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
             "memory",
             WARN,
             f"this node's voter keeps its ledger somewhere other than {settings.state_dir}",
-            "use the same POLITY_STATE_DIR (--state-dir) for your commands as for `polity agent` or the hook",
+            "use the same POLITY_STATE_DIR (--state-dir) for your commands as for the voter. `polity "
+            "agent` logs the path of its ledger (its record of votes) when it starts: see `journalctl -u "
+            "polity`. If Serf runs polity-hook instead, the path is under event_handlers in Serf's "
+            "configuration",
         )
 
 

@@ -28,7 +28,9 @@ def serf_failure() -> SerfUnreachable | None:
     if unit is None or unit.pid or unit.state.startswith("start"):
         return None
     if unit.is_masked:
-        return SerfUnreachable("Serf's unit is masked", hint="run `systemctl unmask serf`, and start it")
+        return SerfUnreachable(
+            "Serf's unit is masked", hint="run `systemctl unmask serf`, and then `systemctl start serf`"
+        )
     if error := last_error(systemd.journal(SERF_UNIT)):
         hint = next((hint for words, hint in _HINTS.items() if words in error), _DEFAULT_HINT)
         return SerfUnreachable(f'Serf failed to start: "{error}"', hint=hint)

@@ -33,7 +33,8 @@ def changing(units: JobUnits) -> Iterator[None]:
     except OSError as error:
         raise Unfit(
             f"cannot write in {_LOCK_FOLDER}: {error.strerror}",
-            hint="fix the problem, and run this command again",
+            hint="check that the directory is writable and has free space (`df -h`), and run this command "
+            "again",
         ) from None
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)

@@ -100,7 +100,8 @@ class NodeChecks:
         causes += [_absence(voter, drained) for voter in others if voter not in present]
         return Obstacle(
             f"{self._node} {state}: {', '.join(causes)}",
-            hint="repair those voters first, or undrain them once their maintenance is over",
+            hint="repair those voters first, or undrain them once their maintenance is over (`polity "
+            "undrain NODE`)",
         )
 
     def _needed_as_standby(self, session: Session, view: View) -> Obstacle | None:

@@ -245,8 +245,8 @@ def check_service_is_off(case: Case) -> None:
         node = case.lock.holder
         raise StillWorking(
             f"{case.seat} is pinned to {node}, but {unit} is running there",
-            hint=f"before you work on its data, run `systemctl stop {shell_word(unit)}` on {node}, "
-            "and pin it again",
+            hint=f"before you work on its data, run `systemctl stop {shell_word(unit)}` on {node}, and "
+            "repeat this command",
         )
 
 
@@ -278,14 +278,17 @@ def check_can_block_starts(case: Case) -> None:
     """Raise StillWorking unless this service supports --no-start."""
     if case.seats > 1:
         raise StillWorking(
-            f"--no-start does not apply to {case.seat}, which has several seats",
+            f"--no-start does not apply to {case.seat}, which has several seats (it runs on several nodes, "
+            "with --max)",
             hint=f"to stop it on all nodes, run `polity pause {shell_word(split_seat(case.seat)[0])}`",
         )
     # Standbys count too: `polity service unblock` of an earlier version would not restore the pause.
     if outdated := _nodes_without_no_start(case):
         raise StillWorking(
             f"{case.seat} cannot be pinned with --no-start: polity is too old on {', '.join(outdated)}",
-            hint="upgrade polity there, or pin without --no-start and stop the units that want it",
+            hint="upgrade polity there, or pin without --no-start and use `systemctl stop` on any timer or "
+            "other unit that could start the service; `systemctl list-dependencies --reverse UNIT` "
+            "shows what depends on its units",
         )
 
 

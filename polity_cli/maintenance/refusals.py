@@ -25,7 +25,8 @@ def refusal(session: Session, view: View, seat: str, objection: Objection) -> Po
         )
     return BadInput(
         f"{objection.text}, so nothing was transferred: {objection.detail}",
-        hint=f"fix that on {node}, or choose a standby that `polity status` shows",
+        hint=f"fix that problem on {node} (see `polity doctor` there), or choose a standby that `polity "
+        "status` shows",
     )
 
 

@@ -50,13 +50,14 @@ def advice_on_voters(voter_list: VoterList) -> str:
         parts.append(f"{rollback_advice(rolled_back)}.")
     parts += [
         f"{node} cannot write to its disk, so its vote does not count: {fault}. Free some space or repair "
-        "the disk. Do not delete the ledger."
+        "the disk with polity's state directory. Do not delete the ledger, which stores the node's votes."
         for node, fault in voter_list.disk_faults.items()
     ]
     if copies:
         parts.append(
-            f"{', '.join(copies)}: the ledger is a copy of another node's. Stop `polity agent` or the hook "
-            "there, move the ledger away, and start it again; the node then becomes a new voter."
+            f"{', '.join(copies)}: the ledger is a copy of another node's. Stop `polity agent` there (or "
+            "Serf, if it uses polity-hook), move the ledger away (`polity doctor` shows the path of this "
+            "file), and start the program again; the node then becomes a new voter."
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"

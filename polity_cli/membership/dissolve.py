@@ -66,8 +66,8 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     if me is None:
         raise Unfit(
             f"{session.node} has no ledger that this user can write",
-            hint="run this command as the user that runs `polity agent` or the hook, with the same "
-            "--state-dir (POLITY_STATE_DIR), and check that the disk is not full",
+            hint="run this command as the user that runs `polity agent` or polity-hook (Serf's user), with "
+            "the same --state-dir (POLITY_STATE_DIR), and check that the disk is not full",
         )
     if me.polity == NO_POLITY:
         return None
@@ -112,7 +112,8 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
         files.create(kept.roles, f"{json.dumps(report, indent=2)}\n".encode())
     except OSError as error:
         raise LedgerError(
-            f"cannot write the list of roles: {error}", hint="nothing was changed; free some space"
+            f"cannot write the list of roles: {error}",
+            hint=f"nothing was changed; free some space for {kept.roles}",
         ) from error
     try:
         replace_voter(ledger, kept.ledger, polity=inventory.polity)

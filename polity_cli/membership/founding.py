@@ -133,14 +133,14 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
         case BootstrapVerdict.CLONED if len(outcome.missing) == 1:
             return FoundingRefused(
                 f"{outcome.missing[0]} answers with two voter ids",
-                hint="that node uses two ledgers; set the same POLITY_STATE_DIR for the hook and `polity "
-                "agent`",
+                hint="that node uses two ledgers (records of votes); set the same POLITY_STATE_DIR for "
+                "Serf's event handler polity-hook and `polity agent`",
             )
         case BootstrapVerdict.CLONED:
             return FoundingRefused(
                 f"these nodes have the same voter id: {', '.join(outcome.missing)}",
-                hint="a ledger was copied from one node to another; move the copy away, and run `polity "
-                "found` again",
+                hint="a ledger was copied from one node to another; move the copy away (`polity doctor` on "
+                "that node shows the path of this file), and run `polity found` again",
             )
         case BootstrapVerdict.CLASH if outcome.other is None:
             return FoundingRefused(
@@ -153,7 +153,8 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
                 f"the cluster may already have been bootstrapped with different voters: {theirs}; this "
                 f"attempt uses {', '.join(outcome.mine)}",
                 hint="join all of those nodes to this Serf cluster and run `polity found` again, or move "
-                "away the ledgers of the nodes that took part in the earlier attempt",
+                "away the ledgers of the nodes that took part in the earlier attempt (`polity doctor` "
+                "on each node shows the path of this file)",
             )
     return FoundingRefused(
         f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voter tag "

@@ -186,7 +186,7 @@ def _missing(state_dir: str, namespace: str) -> Unfit:
     return Unfit(
         f"there is no ledger for the namespace {namespace} in {state_dir}",
         hint="set the directory with --state-dir or POLITY_STATE_DIR, and run this command as the user "
-        "that runs `polity agent` or the hook",
+        "that runs `polity agent` or polity-hook (Serf's user)",
     )
 
 
@@ -274,5 +274,5 @@ def _write(path: str, report: dict[str, object]) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot write the rescue report: {error}",
-            hint="nothing was changed; free some space",
+            hint=f"nothing was changed; free some space for {path}",
         ) from error

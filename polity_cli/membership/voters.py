@@ -191,21 +191,24 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Vot
         if name not in present:
             raise Unfit(
                 f"{name} ({members[name].status}) does not answer as a voter",
-                hint="start `polity agent --vote` there, or configure the hook in Serf with the tag "
-                f"{session.namespace}=voter; `polity doctor` on that node shows what is missing",
+                hint="start `polity agent --vote` there, or configure polity-hook in Serf (see `polity "
+                f"serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
+                "shows what is missing",
             )
         if fault := found.disk_faults.get(name):
             raise Unfit(
                 f"{name} cannot write to its disk, so it cannot vote: {fault}",
-                hint="free space on that disk, or repair it, and then try again",
+                hint="free space on the disk with polity's state directory, or repair it, and then try "
+                f"again; `polity doctor` on {name} shows the path",
             )
         same = [node for node, voter in found.present if voter == present[name] and node != name]
         elsewhere = found.electorate.node_of(present[name]) or next(iter(same), None)
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
-                hint=f"stop `polity agent` or the hook on {name}, move its ledger away, and start it again; "
-                "the node then gets its own voter id",
+                hint=f"stop `polity agent` on {name} (or Serf, if it uses polity-hook), move its ledger "
+                "away (`polity doctor` there shows the path of this file), and start the program "
+                "again; the node then gets its own voter id",
             )
         enrol.append(Enrolled(present[name], name))
     return VoterChange(enrol=tuple(enrol))

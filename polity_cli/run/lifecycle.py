@@ -610,7 +610,7 @@ class Run:
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
     ) -> None:
         """Release the role. Errors are only reported, because the agent or the hook retries."""
-        work = "has stopped" if released else ("may still be running, here or on another node")
+        work = "has stopped" if released else "may still be running, here or on another node"
         logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:
             with self._frontend.giving_back(held) as stop:

@@ -61,7 +61,7 @@ class QuorumBackoff:
             why = (
                 "a voter or `polity agent` is reachable again"
                 if monotonic() < until_s
-                else ("the retry delay has passed")
+                else "the retry delay has passed"
             )
             logger.debug(
                 "%s: retrying after %d attempts without a quorum, because %s",

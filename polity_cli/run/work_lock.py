@@ -182,7 +182,7 @@ class WorkLock:
             )
         else:
             return _LockAttempt(awaited=tenure.holder)
-        why = "vacant or held by this node" if tenure.holder in (None, session.node) else ("expired")
+        why = "vacant or held by this node" if tenure.holder in (None, session.node) else "expired"
         logger.debug(
             "%s: requested the lock, because it was %s (%s): %s", name, why, tenure, outcome.verdict.value
         )

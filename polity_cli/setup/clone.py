@@ -102,6 +102,7 @@ def move_inherited_files(machine: LocalMachine, original: Original) -> str:
     except OSError as error:
         raise Unfit(
             f"cannot move the files of {original.name} away: {error}",
-            hint="fix the problem, and run this command again",
+            hint=f"check that {state_dir} is writable and has free space (`df -h`), and run this command "
+            "again",
         ) from None
     return folder

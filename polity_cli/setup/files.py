@@ -105,7 +105,8 @@ def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_clust
     if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
         raise BadInput(
             f"Serf's own configuration has the tag {namespace}={VOTER_TAG}",
-            hint="remove the tag there, or omit --no-vote",
+            hint="remove the tag from `tags` in Serf's configuration files or from its -tag option "
+            "(`systemctl cat serf` shows the options and paths), or omit --no-vote",
         )
     running = machine.serf.me.tags if machine.serf else {}
     if excess := excess_bytes({name: value for name, value in (current | running | tags).items() if value}):

@@ -139,7 +139,8 @@ def give_state_to_serf(machine: LocalMachine) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot make Serf's user the owner of {folder}: {error.strerror}",
-            hint="fix the problem, and run this command again",
+            hint="check that the file system is writable and has free space (`df -h`), and run this "
+            "command again",
         ) from None
 
 
@@ -151,7 +152,8 @@ def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot write {identity.path}: {error.strerror}",
-            hint="fix the problem, and run this command again",
+            hint="check that the file system is writable and has free space (`df -h`), and run this "
+            "command again",
         ) from None
 
 
@@ -171,7 +173,8 @@ def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot write {error.filename or 'a file'}: {error.strerror}",
-            hint="fix the problem, and run this command again",
+            hint="check that the file system is writable and has free space (`df -h`), and run this "
+            "command again",
         ) from None
     finally:
         os.umask(umask)

@@ -65,8 +65,9 @@ def _cannot_write(node: str, report: NodeReport) -> Iterator[Problem]:
         return
     text = f"{node} cannot write: {report.disk_fault}"
     hint = (
-        "free up space on that disk or repair it, but do not delete the ledger (polity's database). Until "
-        f"then, {node} cannot vote or start services and jobs"
+        f"free up space on the disk with polity's state directory (`polity doctor` on {node} shows the "
+        f"path) or repair it, but do not delete the ledger (polity's database). Until then, {node} cannot "
+        "vote or start services and jobs"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_WRITE, None, text, hint, node)
 

@@ -32,7 +32,7 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
         with caller, suppress(OSError):
             _, uid = _peer_of(caller)
             error = (
-                reload() if uid in (0, os.geteuid()) else ("only root and the user it runs as may reload it")
+                reload() if uid in (0, os.geteuid()) else "only root and the user it runs as may reload it"
             )
             caller.sendall((error or _OK).encode(errors="replace"))
 
@@ -45,7 +45,7 @@ def request(pid: int) -> None:
             if line.connect_ex(_name(pid)) or _peer_of(line)[0] != pid:
                 os.kill(pid, signal.SIGHUP)
                 return
-            answer = line.recv(4096).decode(errors="replace") or ("it has exited")
+            answer = line.recv(4096).decode(errors="replace") or "it has exited"
     except OSError as error:
         answer = str(error)
     if answer != _OK:

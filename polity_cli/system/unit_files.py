@@ -42,7 +42,8 @@ def apply(changes: FileChanges) -> None:
     except OSError as error:
         raise Unfit(
             f"cannot change {error.filename or 'a file'}: {error.strerror}",
-            hint="fix the problem, and run this command again",
+            hint="check that the file system is writable and has free space (`df -h`), and run this "
+            "command again",
         ) from None
     finally:
         os.umask(umask)

@@ -319,9 +319,10 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     ):
         return LedgerError(
             f"{where} is damaged: {error}",
-            hint="this node cannot vote. Stop the processes that have the file open, then move the file "
-            "away with its -wal and -shm files, and keep them. The node then becomes a new voter, "
-            "which has to be added to the voter list",
+            hint="this node cannot vote, because the ledger stores its votes. Stop the processes that have "
+            "the file open, then move the file away with its -wal and -shm files, and keep them. The "
+            "node then becomes a new voter, which has to be added to the voter list with `polity "
+            "voters sync`",
         )
     if (
         name == "SQLITE_FULL"

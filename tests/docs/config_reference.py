@@ -175,7 +175,7 @@ TABLES = {
         },
     ),
     "voters": (
-        ("Controls how [voters are added and removed automatically](cluster.md#automatic-changes)."),
+        "Controls how [voters are added and removed automatically](cluster.md#automatic-changes).",
         ReconcileSettings._field_defaults,
         {
             "tend_every_s": (

@@ -99,7 +99,7 @@ def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site)
         host.do(f"{line} --fence watchdog")
     assert (logged(site, "db"), bool(db1.read(FED))) == (["db1 up"] * 2, True)
     assert active(site, "aide") == []
-    assert "stopped for a changed line" in db3.do("polity log db")
+    assert "stopped for a configuration change" in db3.do("polity log db")
 
     assert answer(db3, "pin db --reason 'new switch'")["pins"] == [{"role": "db", "node": "db1"}]
     assert not db1.read(FED)

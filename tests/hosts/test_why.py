@@ -141,7 +141,7 @@ def test_the_log_tells_a_stop_a_changed_line_a_lost_quorum_a_crash_and_a_reboot_
     assert "quorum" not in wait_for_log(db3, "shop", "the lease of db1 was over", terms=2)
 
     db2.do("polity service add shop --lease 4 --fence manual")
-    wait_for_log(db3, "shop", "stopped for a changed line")
+    wait_for_log(db3, "shop", "stopped for a configuration change")
     holder = running(site, "shop")
 
     holder.do("systemctl start shutdown.target")

@@ -16,7 +16,7 @@ from polity_cli.units.setup import reloading
     exits=(2, 3, 8, 130),
     meanings={
         3: "a supervisor could not be replaced, and keeps running its service with the old version",
-        8: ("you are not root, or systemd is not running"),
+        8: "you are not root, or systemd is not running",
     },
     example="polity upgrade",
 )

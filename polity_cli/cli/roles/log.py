@@ -16,10 +16,12 @@ from polity_cli.client.local import known_history
 from polity_cli.consensus.history import HistoryEntry, missing
 from polity_cli.consensus.tenure import check_role
 from polity_cli.run.reasons import (
+    CHANGED,
     CLOSED,
     FORMER_RUN_STARTS,
     LEFT_HELD,
     NOT_STARTED,
+    REMOVED,
     RUN_STARTS,
     WHY_LEFT_HELD,
 )
@@ -36,6 +38,8 @@ _PLAIN = {
     CLOSED: "the Python program stopped using the role, and released it",
     LEFT_HELD: f"released late: {WHY_LEFT_HELD}",
     NOT_STARTED: "released before anything was started",
+    CHANGED: "stopped for a configuration change by `polity service add`",
+    REMOVED: "stopped and removed by `polity service remove`",
 }
 """What the table shows for stored reasons, whose text cannot change. JSON has the stored text."""
 
@@ -156,7 +160,7 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
         return f"{term:>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}".rstrip()
 
     lines = []
-    pending = list(events)
+    pending = [event._replace(text=_in_plain_words(event.text)) for event in events]
     for entry, earlier in _oldest_first(entries):
         while earlier is not None and pending and pending[0].at < entry.at:
             lines.append(line("", *pending.pop(0)))
@@ -164,6 +168,12 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
             lines.append(f"{'...':>{digits}}  these terms are not available from the reachable voters")
         lines.append(line(str(entry.term), entry.at, _holder_of(entry), _details(entry, earlier)))
     return lines + [line("", *event) for event in pending]
+
+
+def _in_plain_words(reason: str) -> str:
+    """Return the text to show for a stored reason. A note about a kill may follow the cause."""
+    cause, separator, note = reason.partition("; ")
+    return _PLAIN.get(cause, cause) + separator + note
 
 
 def _holder_of(entry: HistoryEntry) -> str:
@@ -175,7 +185,7 @@ def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
     reason, job = split_note(entry.reason)
     details = []
     if reason:
-        details.append(_PLAIN.get(reason, reason))
+        details.append(_in_plain_words(reason))
     if entry.slot:
         details.append(_slot_text(entry.slot, job))
     if move := move_of(entry, earlier):

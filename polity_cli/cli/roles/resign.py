@@ -47,7 +47,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     if seats > 1 and term is not None:
         raise BadInput(
             "--max and --term cannot be used together",
-            hint="each seat has its own terms, so omit --max and specify the seat, for example ROLE#2",
+            hint="with --max, each holder has a numbered seat with its own terms, so omit --max and "
+            "specify the seat, for example ROLE#2",
         )
     if released:
         # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.

@@ -144,7 +144,7 @@ def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_re
         if is_required and contact.address is None:
             error = Unfit(
                 f"{holder} holds the role, but Serf does not know that node or its address",
-                hint="start the node again, or move the role with `polity transfer`",
+                hint="start the node again, or move the role with `polity transfer ROLE --to NODE`",
             )
     return answer._replace(data={**answer.data, **contact._asdict()}, text=contact.address or "", error=error)
 

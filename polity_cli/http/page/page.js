@@ -179,7 +179,7 @@ function voterItem([voter, ip]) {
   if (voter.set_back) states.push("rolled back");
   else if (cannotWrite(voter)) states.push("cannot write");
   else if (!voter.answers) states.push(voter.status === "left" ? "has left" : "not responding");
-  if (!voter.enrolled) states.push("not enrolled");
+  if (!voter.enrolled) states.push("not on the voter list");
   if (voter.joins) states.push("joining");
   if (voter.leaves) states.push("leaving");
   const item = make("li", voter.answers && voter.enrolled && !cannotWrite(voter) ? "" : "accent", named(voter.node), ...address(ip));

@@ -230,7 +230,10 @@ def schedule_of(line: str) -> str:
 
 
 def _never_runs(line: str) -> BadInput:
-    return BadInput(f"the cron line {line!r} never runs", hint="see crontab(5)")
+    return BadInput(
+        f"the cron line {line!r} never runs",
+        hint="choose a day that exists in the given month; see crontab(5)",
+    )
 
 
 def _field_hint(field: str) -> str:

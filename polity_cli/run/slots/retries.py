@@ -426,7 +426,7 @@ class Attempts:
         return (
             ""
             if current == self._job.slot
-            else (f"{self._job.role} has already moved on to the slot {current}")
+            else f"{self._job.role} has already moved on to the slot {current}"
         )
 
     def _hint(self) -> str:

@@ -128,7 +128,8 @@ class NetworkInterfaces:
         card = _named_card(address) if address.card_name else self._card_of_subnet(address)
         if not interfaces.has_link(card):
             raise NoInterface(
-                f"{socket.if_indextoname(card)} has no link for {address}", hint="check its cable"
+                f"{socket.if_indextoname(card)} has no link for {address}",
+                hint="check its cable and `ip link`",
             )
         return card
 

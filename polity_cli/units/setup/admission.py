@@ -193,8 +193,8 @@ def _check_no_unit_forgotten(before: Definition, after: Definition, dropped: Col
     else:
         way_out = "To remove a unit from the group, use --drop"
     raise BadInput(
-        f"this command omits {', '.join(forgotten)} from the role {before.role}, which would allow it to "
-        "start on every node",
+        f"refusing the change: this command omits {', '.join(forgotten)} from the role {before.role}, which "
+        "would allow it to start on every node",
         hint=f"list all of the role's units again. {way_out}",
     )
 
@@ -272,7 +272,9 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
             return
         if not patience.left_s() or interruption.wait(_POLL_S):
             raise Unfit(
-                f"{tenure.holder} runs {role} with `polity run` or an older version, which does not verify "
-                "that the service has stopped",
-                hint=f"upgrade polity on all nodes, and run this command on {tenure.holder} first",
+                f"refusing to add the service: {tenure.holder} runs {role} with `polity run` or an older "
+                "version, which does not verify that the service has stopped",
+                hint=f"if {tenure.holder} uses `polity run`, remove that call from its unit, and stop the "
+                "process when you can afford downtime. If `polity --version` is older there, upgrade "
+                f"polity on all nodes. In both cases, run this command on {tenure.holder} first",
             )

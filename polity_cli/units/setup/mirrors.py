@@ -64,12 +64,13 @@ def check_new_half(session: Session, resource: Resource) -> None:
     known = f"{mark.node} is recorded as having the only up-to-date copy of {resource.name}"
     if not half.sees_peer_disk:
         raise Unfit(
-            f"{known}, so polity could overwrite the copy on {session.node}",
-            hint="first connect both DRBD nodes, with their disks attached; /proc/drbd shows their state",
+            f"refusing to add the service: {known}, so polity could overwrite the copy on {session.node}",
+            hint="first connect both DRBD nodes, with their disks attached; /proc/drbd should show "
+            "cs:Connected",
         )
     if half.is_primary:
         raise Unfit(
-            f"{known}, so polity would stop the service on {session.node}",
+            f"refusing to add the service: {known}, so polity would stop the service on {session.node}",
             hint=f"when you can afford downtime, run `drbdadm secondary {resource.name}` here, and then "
             "repeat this command",
         )

@@ -109,8 +109,8 @@ def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], d
     others = sorted(node for node in workers if node and node != session.node)
     if others:
         raise BadInput(
-            f"the role is still called {role} on {', '.join(others)}, so the service could run twice, once "
-            "under each name",
+            f"refusing the new name: the role is still called {role} on {', '.join(others)}, so the service "
+            "could run twice, once under each name",
             hint=f"use {shell_option('--role', role)}. To rename the role, stop the service with `polity "
             "pause`, and then repeat this command on each node",
         )
@@ -126,11 +126,13 @@ def check_no_job(role: str, reports: Mapping[str, NodeReport], *, is_recorded_as
     hint = "use a different --role on all nodes"
     if nodes:
         raise BadInput(
-            f"{role} is the role of a job on {', '.join(nodes)}, which could then no longer run", hint=hint
+            f"refusing to add the service: {role} is the role of a job on {', '.join(nodes)}, "
+            "which could then no longer run",
+            hint=hint,
         )
     if is_recorded_as_job:
         raise BadInput(
-            f"{role} is the role of a job, which could then no longer run",
+            f"refusing to add the service: {role} is the role of a job, which could then no longer run",
             hint=f"{hint}. If that job no longer exists, run `polity forget {shell_word(role)}`",
         )
 

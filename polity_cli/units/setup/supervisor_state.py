@@ -196,6 +196,7 @@ def _settings_of(line: SupervisorCommand) -> Settings:
 
 def blocked_error(left: str) -> Unfit:
     return Unfit(
-        f"the service's definition was not changed, because it may still be running on this node: {left}",
+        "the service's definition was not changed, because the service may still be running on this node: "
+        f"{left}",
         hint="stop it manually, and run this command again. See also `polity service unblock --help`",
     )

@@ -107,12 +107,15 @@ def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
     others = {*users.nodes, *pins.contenders(session, role, deadline, confirm=True)} - {session.node}
     if others:
         raise BadInput(
-            f"{role} would run twice, because {', '.join(sorted(others))} would take it over",
+            f"refusing to leave the service running without polity: {role} would run twice, because "
+            f"{', '.join(sorted(others))} would take it over",
             hint="remove the service there first, without --keep-running",
         )
     if users.obstacle:
         raise Unfit(
-            f"{role} might run twice: {users.obstacle}", hint="try again when all nodes are reachable"
+            f"refusing to leave the service running without polity, because {role} might run twice: "
+            f"{users.obstacle}",
+            hint="try again when all nodes are reachable; `polity status` shows which are not",
         )
 
 

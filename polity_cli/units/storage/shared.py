@@ -6,6 +6,7 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
+from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError, StillWorking, Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
@@ -23,7 +24,10 @@ _SEARCH_S = 60.0
 _WHOLE_DISK_HINT = (
     f"a reservation covers the whole disk, so use a dedicated disk for this role; or {devices.OTHER_FENCES}"
 )
-_OWN_SESSION_HINT = "make sure that each node has its own initiator name and its own session with the storage"
+_OWN_SESSION_HINT = (
+    "make sure that each node has its own initiator name (/etc/iscsi/initiatorname.iscsi) and its "
+    "own session with the storage"
+)
 
 
 class SharedDisks(Storage):
@@ -75,7 +79,8 @@ class SharedDisks(Storage):
                 raise StillWorking(
                     f"the fence was not tested: {node} was the last to hold {self._definition.role}, and "
                     "still has the reservation",
-                    hint="run this while another node holds the role",
+                    hint="run this while another node holds the role. To move the role, run `polity "
+                    f"transfer --to NODE {shell_word(self._definition.role)}`",
                 )
             if found is None:
                 raise Unfit(

@@ -90,13 +90,15 @@ class WorkLockManager:
             if lock.is_pinned and lock.holder != session.node:
                 raise Busy(f"{seat} is pinned to {lock.holder}")
             if self._lacks_polity:
-                raise Busy(f"{session.node} must first release its work locks")
+                raise Busy(f"{session.node} must first confirm to the voters that the service has stopped")
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
         """Pin the work lock to this standby, as a disk pin requests. Raises Busy or another PolityError."""
         try:
             if not self._lock.pin_on_request(session, seat, request):
-                raise Busy(f"{seat} should be pinned here, but its work lock is not free")
+                raise Busy(
+                    f"{seat} should be pinned here, but its work lock (the permission to run it) is not free"
+                )
         finally:  # the lock may have been acquired despite an error, and must be released after the pin
             self._kept_name = lock_of(seat)
             self._node.waker.wake()

@@ -233,4 +233,4 @@ def confirm(lock: HeldRole, over: Stop) -> None:
     except Unfit as error:
         raise NoQuorum(str(error)) from None
     if tenure.holder != lock.node or over.is_set():
-        raise Busy(f"{lock.node} no longer holds the work lock")
+        raise Busy(f"{lock.node} no longer holds the work lock (the permission to run the service)")

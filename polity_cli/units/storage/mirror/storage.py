@@ -90,7 +90,8 @@ class MirrorStorage(Storage):
             raise Unfit(
                 f"{resource.name} is primary on {node}, but polity cannot verify that this copy is up to "
                 "date",
-                hint="first connect both DRBD nodes, with their disks attached; /proc/drbd shows their state",
+                hint="first connect both DRBD nodes, with their disks attached; /proc/drbd should show "
+                "cs:Connected",
             )
         return [f"{flaw.text}; {flaw.hint}" for flaw in resources.warnings(resource)]
 
@@ -124,7 +125,11 @@ class MirrorStorage(Storage):
             os.close(os.open(device, os.O_WRONLY))
         except OSError as error:
             if error.errno != errno.EROFS:
-                raise Unfit(f"the fence was not tested: {error}", hint="see /proc/drbd") from None
+                raise Unfit(
+                    f"the fence was not tested: {error}",
+                    hint=f"check that /proc/drbd lists device {resource.minor} as Secondary and Connected, "
+                    "and repeat the test. If it does not, run `polity doctor`",
+                ) from None
             return [f"{device} refuses writes from {node}, and DRBD uses polity as its fence-peer handler"]
         raise Unfit(f"{device} accepts writes from {node}", hint=f"run `drbdadm secondary {resource.name}`")
 
@@ -222,7 +227,11 @@ class MirrorStorage(Storage):
             keeper.disconnect()
         self._demote()
         if keeper.observe().is_primary:
-            raise Unfit(f"{keeper.resource.name} is still primary", hint="see /proc/drbd")
+            raise Unfit(
+                f"{keeper.resource.name} is still primary",
+                hint="DRBD cannot demote a device that is in use: look for it with `findmnt` and `fuser "
+                "-vm /dev/drbd[0-9]*`",
+            )
 
     def _demote(self) -> None:
         deadline = Deadline(_DEMOTION_S)
