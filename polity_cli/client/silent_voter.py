@@ -29,9 +29,7 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
         return
     with suppress(SerfError):
         if session.node in session.agent_nodes():
-            advice = (
-                "`polity agent` is not running on this node: start its service, or run `polity agent --vote`"
-            )
+            advice = "this node's polity agent is down: start its service, or run `polity agent --vote`"
             error.hint = f"{advice}. Also, {error.hint}"
 
 

@@ -10,7 +10,7 @@ A change is saved before the first attempt to deliver it, and removed after a su
 never loses a change, but may cause a second delivery. Every update replaces the whole file. A lock file keeps
 a second watcher from using the same state file.
 
-Terms belong to one polity. If the watcher finds a different polity, after a rescue or a new founding, it
+Terms belong to one cluster. If the watcher finds a different cluster, after a rescue or a new bootstrap, it
 forgets the terms that it has delivered.
 """
 
