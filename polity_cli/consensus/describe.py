@@ -8,7 +8,7 @@ _MOST_LISTED = 6
 
 
 def _name(role: str) -> str:
-    return role or "the electorate"
+    return role or "the voter list"
 
 
 def _listed(texts: Sequence[str]) -> str:

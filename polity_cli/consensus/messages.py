@@ -312,8 +312,8 @@ REASONS = {
     UNFOUNDED: "belongs to no polity yet",
     FOUNDED: "belongs to a polity already",  # and the query is part of a bootstrap
     OTHER_POLITY: "belongs to another polity",
-    OLD_EPOCH: "has entered a newer electorate",
-    BEHIND: "has not entered this electorate yet",
+    OLD_EPOCH: "has a newer voter list",
+    BEHIND: "does not have this voter list yet",
     NO_RECORD: "does not hold the record",  # that the query asks it to accept
     UNUSABLE: "finds that the message breaks the rules",  # for example by a ballot that is far too high
     ROLLED_BACK: "knows that its ledger was rolled back",

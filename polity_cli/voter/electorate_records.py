@@ -13,7 +13,7 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
     match message:
         case m.Offer():
             if not message.page < message.pages <= codec.MAX_PAGES or not message.digest:
-                raise codec.Garbled("an impossible page of an electorate record")
+                raise codec.Garbled("an impossible page of a voter list")
             return _save(ledger, message, {message.page: message.data}, message.pages)
         case m.Delta():
             if not message.digest:

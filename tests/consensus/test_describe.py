@@ -19,7 +19,7 @@ DIGEST = bytes.fromhex("0123456789abcdef" * 2)
 LINES: list[tuple[m.Message | m.Reply, str]] = [
     (m.Read(A, P, 1, "leader"), "read(leader)"),
     (m.Prepare(A, P, 1, "leader", BALLOT), "prepare(leader, 3.abcdef)"),
-    (m.Prepare(A, m.NO_POLITY, 0, ELECTORATE, BALLOT), "prepare(the electorate, 3.abcdef)"),
+    (m.Prepare(A, m.NO_POLITY, 0, ELECTORATE, BALLOT), "prepare(the voter list, 3.abcdef)"),
     (m.Accept(A, P, 1, "leader", BALLOT, HELD), "accept(leader, 3.abcdef, term 1 n1)"),
     (
         m.Stand(A, P, 1, "leader", ZERO, VACANT, HELD, BALLOT),

@@ -16,12 +16,21 @@ from polity_cli.transport.port import Node
 _SHOWN_AFTER_S = 1.0
 """Most commands end sooner, and a line that only flickers helps nobody."""
 
-# What an operation waits for in each phase. The phases of a founding are shown under their own names.
+# What an operation waits for in each phase. Other phases are shown under their own names.
 _AWAITED = {
     "read": "answers",
     "stand": "votes",
     "prepare": "promises",
     "accept": "acceptances",
+    "learning of an earlier founding": "answers about an earlier bootstrap attempt",
+    "handing out the record": "voters that have received the voter list",
+    "entering": "voters that use the new voter list",
+    "voters of this electorate": "answers from the current voters",
+    "promises for the electorate": "promises to change the voter list",
+    "the record of an earlier change": "answers about an earlier change to the voter list",
+    "voters that hold the new record": "voters that have received the new voter list",
+    "acceptance of the new record": "acceptances of the new voter list",
+    "voters that enter it": "voters that use the new voter list",
 }
 _YIELDING = ("yield", "waiting for another founder")
 
