@@ -102,7 +102,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     db1.do(f"serf tags {rpc} -set load=low")
     serf = db2.property("serf", "MainPID")
 
-    assert "its node is called one" in refusal(db1, "polity init --name other", 2)
+    assert "this node is called one" in refusal(db1, "polity init --name other", 2)
     assert "polity is not set up" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
     assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
     assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
