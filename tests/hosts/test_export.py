@@ -73,7 +73,7 @@ def test_jobs_and_ties_of_a_release_run_as_before_and_do_not_differ(site_of):
 
         wait_for(all_report, 60, "all nodes to report the job")
         assert [differences(host) for host in (upgraded, new)] == ["", ""]
-        assert "is configured differently" not in old.run("polity status").stdout
+        assert "nodes differ" not in old.run("polity status").stdout  # the release's wording
 
     check_all_agree()
     before = upgraded.do(f"cat {UNITS}/polity-job*@*.service {UNITS}/polity-job@*.timer")

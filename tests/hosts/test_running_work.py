@@ -161,13 +161,8 @@ def test_supervisors_of_the_last_release_hold_and_stand_by_beside_a_pin(site):
 
     db3.do("polity pin --all")
     site.cut(db1)
-    wait_for(
-        lambda: (
-            "the service may still be running on db1" in db2.property("polity-service@mixed", "StatusText")
-        ),
-        60,
-        "db2",
-    )
+    old_wording = "the work may still be on db1"
+    wait_for(lambda: old_wording in db2.property("polity-service@mixed", "StatusText"), 60, "db2")
     site.heal(db1)
     db3.do("polity unpin mixed")
     wait_until_standing_by(db2, "mixed")
