@@ -115,3 +115,27 @@ def test_the_pin_of_an_earlier_supervisor_can_block_starts_after_the_upgrade(sit
     host.do("PYTHONPATH=/run/shared/previous polity unpin shop")
     wait_for(lambda: "shop is paused" in host.do("polity roles"), 60, "the pause", seen=host.log)
     assert not is_active(host, "shop")
+
+
+COLD_BACKUP = """#!/bin/sh -e
+polity pin store
+trap 'polity unpin store && systemctl start store' EXIT
+systemctl stop store
+polity pin store --no-start
+systemctl restart reader
+systemctl show --value -p ActiveState store >/run/during-backup
+"""
+
+
+@pytest.mark.release
+def test_a_cold_backup_can_block_starts_from_its_job(site):
+    host = site["db1"]
+    install(host, "store.service", SLEEPS)
+    install(host, "reader.service", f"[Unit]\nWants=store.service\nAfter=store.service\n{SLEEPS}")
+    host.install("/usr/local/bin/cold-backup", COLD_BACKUP, mode=0o755)
+    host.do("polity service add store")
+    host.do("polity job add cold --at '0 3 29 2 *' --with store -- /usr/local/bin/cold-backup")
+    host.do("polity job run cold", timeout_s=120)
+    assert host.read("/run/during-backup") == "inactive\n"
+    assert is_active(host, "store")
+    assert answer(host, "who store")["term"] == 1
