@@ -52,7 +52,8 @@ def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
     supervisor = shell_word(tie.supervisor)
     journal = f"`journalctl -u {supervisor}` has the details"
     if stray := read(tie.stray_file):
-        yield Finding("units", WARN, f"polity has found that {stray}", f"find out what started it; {journal}")
+        hint = f"polity stops it automatically. To prevent a repeat, find out what started it; {journal}"
+        yield Finding("units", WARN, f"polity has found that {stray}", hint)
     try:
         state = state_of(tie, _PATIENCE_S)
     except Unfit as error:

@@ -34,7 +34,9 @@ def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Sessi
         remove_mark(session, node, f"{failure.arrival.seat} has not come up elsewhere", mark_term)
     if is_drained(session, node, soon()):
         raise StillWorking(
-            f"{node} is drained, but {failure.text}", hint=f"see `polity status`. {way_back(node)}"
+            f"{node} is drained, but {failure.text}",
+            hint=f"before you shut down {node}, check that the service is up on another node: "
+            f"see `polity status`. {way_back(node)}",
         )
 
 

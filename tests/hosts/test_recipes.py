@@ -73,7 +73,8 @@ def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
     wait_for_voters(site, "db1", "db2", "db6")
 
     (retire,) = recipe("Retiring a node")
-    follow(site, retire)
+    # The host db3 now has the node name db6.
+    follow(site, [(host, line.replace("db3", "db6")) for host, line in retire])
     wait_for_voters(site, "db1", "db2")
 
     _, remove = recipe("Removing polity")  # test_debian.py removes the package

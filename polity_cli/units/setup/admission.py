@@ -274,7 +274,8 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
             raise Unfit(
                 f"refusing to add the service: {tenure.holder} runs {role} with `polity run` or an older "
                 "version, which does not verify that the service has stopped",
-                hint=f"if {tenure.holder} uses `polity run`, remove that call from its unit, and stop the "
-                "process when you can afford downtime. If `polity --version` is older there, upgrade "
-                f"polity on all nodes. In both cases, run this command on {tenure.holder} first",
+                hint=f"if {tenure.holder} uses `polity run`, edit its unit to start the program directly, "
+                "and stop the `polity run` process when you can afford downtime. "
+                "If `polity --version` is older there, upgrade polity on all nodes. "
+                f"After that, run this command on {tenure.holder} first, and then on this node",
             )

@@ -82,7 +82,9 @@ def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
     found = reservation_of_role(disk, key)
     if found is not None and not key.shares_node(found):
         raise ReservationTaken(
-            f"another node has reserved {disk.path}", hint="this node must unmount the disk"
+            f"another node has reserved {disk.path}",
+            hint="polity stops the service and unmounts the disk on this node; "
+            "check the result with `polity status`",
         )
     return found
 

@@ -25,7 +25,9 @@ def close_sockets() -> None:
     if _list_sockets():
         raise Unfit(
             "the NFS server still has sockets open, so it could acknowledge writes that DRBD will discard",
-            hint="if this persists, reboot this node: its kernel may be built without "
+            hint="polity keeps the writes suspended while it retries. "
+            f"If `ss -tln sport = :{_PORT}` still lists a socket, "
+            "reboot this node: its kernel may be built without "
             "CONFIG_INET_DIAG_DESTROY",
         )
 

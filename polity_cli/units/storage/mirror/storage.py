@@ -131,7 +131,10 @@ class MirrorStorage(Storage):
                     "and repeat the test. If it does not, run `polity doctor`",
                 ) from None
             return [f"{device} refuses writes from {node}, and DRBD uses polity as its fence-peer handler"]
-        raise Unfit(f"{device} accepts writes from {node}", hint=f"run `drbdadm secondary {resource.name}`")
+        raise Unfit(
+            f"the fence test failed: {device} accepts writes from {node}, which is only a standby",
+            hint=f"run `drbdadm secondary {resource.name}` on {node}, and repeat the test",
+        )
 
     def is_fenced(self) -> bool:
         return any(resources.find(device).asks_polity for device in self._mirrored)
