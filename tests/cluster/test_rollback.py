@@ -210,7 +210,7 @@ def test_a_copied_ledger_is_reported_until_its_node_gets_a_new_one(
     start(n4)
     level, text, advice = found_by(n4, "copies") or ("", "", "")
     assert (level, text) == ("FAIL", "n4 answers with the voter id of n2: its ledger is a copy")
-    assert "move the ledger away" in advice
+    assert "move its ledger away" in advice
     assert (found_by(n1, "copies") or ("",))[0] == "warn"
     answer = ok(ask(n1, "voters"))
     assert "n4: the ledger is a copy of another node's" in answer.data["hint"], answer

@@ -24,6 +24,7 @@ ONLY_COMMANDS = {
     "config/notify.py": "the configuration file has commands",
     "config/settings.py:namespace_words": "part of an operator's command",
     "maintenance/pin_cases.py:_repair_words": "part of an operator's command",
+    "maintenance/pin_cases.py:check_service_is_off": "the library cannot pin",
     "run/reasons.py": "the reasons in a role's log are protocol",
     "run/reload.py": "a block reloads no settings",
     "run/slots/cron.py": "a block has no cron line",
