@@ -63,8 +63,10 @@ class DataProcedures:
         if self._see().is_pinned("db", node) and self._see().holder("db") == node:
             write = Action("restore", node, (PROGRAM, "restore", self._rng.randbytes(4).hex()), "db")
             yield write
-            yield self._rng.choice([start_dependent(node), Action("reboot", node), Action("reset", node)])
+            if self._rng.random() < 0.6:
+                yield Action(self._rng.choice(["reboot", "reset"]), node)
             yield self._rng.choice([kill_supervisor(node, "db"), *self._routine_commands()])
+            yield start_dependent(node)
             if MOUNT in self._see().machines[node].members("db"):
                 wait = f"timeout {TIMEOUT_S} sh -c 'until mountpoint -q /var/data; do sleep 0.3; done'"
                 write = shell("restore", node, f"{wait}; {' '.join(write.words)}", role="db")

@@ -195,7 +195,7 @@ class Draw:
             self._start_dependent: 2,
             self._crash: 2,
             self._hang: 2,
-            self._shut_down_site: 2,
+            self._shut_down_site: 6,
             self._kill_polity: 1.5,
             self._break_or_repair: 10 if any(machine.broken for machine in view.machines.values()) else 0.7,
             self._outage: 3.5,
