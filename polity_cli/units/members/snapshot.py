@@ -102,6 +102,14 @@ class UnitSnapshot(NamedTuple):
             return False
         return any(not is_running(self.states[unit]) or self.sights[unit].lost for unit in units)
 
+    @property
+    def has_planned_stop(self) -> bool:
+        """Whether a service has a stop or restart job that was not caused by a failure."""
+        return any(
+            job in ("stop", "restart") and unit not in self.failed_needs and not self.has_crashed(unit)
+            for unit, job in self.jobs.items()
+        )
+
     def latest_s(self, *events: str) -> float:
         """Return when one of these events has last happened to a unit that should last."""
         names = list(self.definition.units)

@@ -195,6 +195,14 @@ def draw_planned_stop(seed):
     return _script(seed, incidents)
 
 
+def draw_stop_by_operator(seed):
+    """The health checks fail while the server saves its data for `systemctl stop` or `restart`."""
+    deed = (Deed.STOP, Deed.RESTART)[seed % 2]
+    incidents = [_at(8, Step.SLOW_STOP, SERVER, 85), _at(9, deed, SERVER), _at(99, Expect.NO_KILL, SERVER)]
+    check = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
+    return _script(seed, incidents, health=check)
+
+
 def draw_restore(seed):
     """Starts are blocked after a pause, or on an existing pin. Then everything tries to start the server."""
     rng = Random(seed)

@@ -14,6 +14,7 @@ SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in (0, 2, 3
     [
         stops.draw_failure,
         stops.draw_planned_stop,
+        stops.draw_stop_by_operator,
         stops.draw_restore,
         stops.draw_boot,
         stops.draw_backup,

@@ -46,6 +46,8 @@ class Stopping(NamedTuple):
     ends_work: bool = False
     """Whether to release the work lock even if it is pinned. Otherwise a pinned lock is kept."""
     is_for_order: bool = False
+    is_planned: bool = False
+    """Whether the health checks failed during a `systemctl stop` or `systemctl restart`."""
 
 
 class RuleState(NamedTuple):

@@ -86,6 +86,7 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
     keeps_pin = state.mode is Mode.PINNED and not lock.lost
     has_own_time = keeps_pin or not facts.definition.is_plain
     was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
+    snapshot = facts.members.snapshot
     stopping = Stopping(
         ended,
         began_s=facts.now_s,
@@ -95,6 +96,7 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
         is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_LINE,
+        is_planned=bool(facts.role.unhealthy) and snapshot is not None and snapshot.has_planned_stop,
     )
     progress = (
         state.progress if state.mode is Mode.RUNNING else StartProgress()
@@ -183,7 +185,9 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
 
 def _default_timeout_s(state: RuleState, facts: Facts) -> float:
     """Return the stop timeout for units without one. A failed server may never manage to shut down."""
-    if state.stopping.ended.unhealthy and facts.definition.stop_timeout_s is None:
+    if facts.definition.stop_timeout_s is not None:
+        return inf
+    if state.stopping.ended.unhealthy and not state.stopping.is_planned:
         return FAILED_STOP_S
     return inf
 
