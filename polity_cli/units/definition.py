@@ -8,6 +8,8 @@ from polity_cli.wire.fence import Fence
 
 SHORTEST_LEASE_S = 3
 """systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
+SHUTDOWN_STOP_S = 600.0
+"""The stop timeout during a system shutdown, for a unit that has none of its own."""
 FAILED_STOP_S = 60.0
 """After a failure, this is the stop timeout of a unit that has none, unless --stop-timeout is given."""
 

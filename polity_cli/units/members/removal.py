@@ -23,6 +23,7 @@ from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import (
     has_main_ended_first,
     has_no_stop_timeout,
+    stop_began_s,
     time_of,
     was_main_killed,
 )
@@ -239,7 +240,7 @@ class Removal:
             if state["ActiveState"] != ActiveState.DEACTIVATING:
                 continue
             self._last_stopping_s = now_s
-            stopping_s = now_s - self._stopping_since_s.setdefault(name, now_s)
+            stopping_s = now_s - self._stopping_since_s.setdefault(name, min(now_s, stop_began_s(state)))
             if has_no_stop_timeout(state) and stopping_s >= self._default_timeout_s:
                 if name not in self._steps.overdue:
                     logger.warning("%s did not stop within %g s. Killing it", name, self._default_timeout_s)

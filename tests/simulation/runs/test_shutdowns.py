@@ -11,9 +11,12 @@ from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
 from polity_cli.shutdown import rules
 from polity_cli.shutdown.rules import QuorumHold
+from polity_cli.units.definition import Definition
+from polity_cli.units.supervisor.rules import ending
 from tests.judges.operation import Violation
 from tests.simulation.runs.plan import Incident
 from tests.simulation.runs.shutdowns import POWER_ON_S, SAVE_S, Power, crash, draw, play, script_of, shut_down
+from tests.simulation.runs.tied.units import TEXTS, Habits
 from tests.simulation.runs.ties import Care
 
 NODES = ("n0", "n1", "n2")
@@ -99,6 +102,19 @@ def test_voters_do_not_wait_long_for_a_holder_that_has_crashed():
 def test_the_wait_ends_at_its_limit(monkeypatch):
     monkeypatch.setattr(rules, "LIMIT_S", 40)
     assert 51 <= play(NEVER_FINISHES).exits["n2"] < 53
+
+
+@pytest.mark.parametrize(
+    ("unit_timeout", "stop_timeout_s", "expected_s"),
+    [("infinity", None, 20), ("3600", 8, 8), ("3600", None, 50)],
+)
+def test_a_slow_stop_delays_a_reboot_up_to_its_limit(monkeypatch, unit_timeout, stop_timeout_s, expected_s):
+    monkeypatch.setattr(ending, "SHUTDOWN_STOP_S", 20)
+    monkeypatch.setattr(Definition, "stop_timeout_s", stop_timeout_s)
+    monkeypatch.setitem(TEXTS, "db.service", f"[Service]\nType=notify\nTimeoutStopSec={unit_timeout}")
+    # The late crash exempts this scenario from U1, which forbids all kills.
+    world = play(script_of(shut_down(10, "n0"), crash(89, "n2"))._replace(habits=Habits(stop_s=50)))
+    assert expected_s <= world.exits["n0"] - 10 < expected_s + 5
 
 
 def returning(value):

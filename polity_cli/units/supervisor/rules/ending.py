@@ -11,11 +11,13 @@ from math import inf
 from polity_cli.run import reasons
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
-from polity_cli.units.definition import FAILED_STOP_S
+from polity_cli.system.systemd import ActiveState
+from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S
 from polity_cli.units.members import starts
 from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.removal import BLOCKED_S
 from polity_cli.units.members.starts import StartProgress
+from polity_cli.units.members.states import has_no_stop_timeout, stop_began_s
 from polity_cli.units.supervisor.orders import Unmanage
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, request_rules
@@ -32,7 +34,7 @@ from polity_cli.units.supervisor.rules.decision import (
     Transition,
 )
 from polity_cli.units.supervisor.rules.facts import Facts
-from polity_cli.wire.report import STEADY_S, Phase
+from polity_cli.wire.report import STEADY_S, Phase, ShutdownNotice
 
 ASKED = Ended(0, stopped_by=signal.SIGTERM)
 """The result of a stop by an operator or a shutdown. The service does not count as finished."""
@@ -103,6 +105,26 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
     )  # stops are not tracked while pinned
     state = state._replace(stopping=stopping, progress=progress)
     return Transition(Mode.STOPPING, state, f"stops the service, because {why}", remarks)
+
+
+def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
+    """Take over a stop that delays this node's shutdown for too long. systemd may have no limit for it."""
+    snapshot = facts.members.snapshot
+    if facts.shutdown is not ShutdownNotice.NODE or snapshot is None:
+        return None
+    for name, unit in snapshot.states.items():
+        if unit["ActiveState"] != ActiveState.DEACTIVATING:
+            continue
+        stopping_s = facts.members.now_s - stop_began_s(unit)
+        why = f"{name} is delaying the shutdown"
+        if stopping_s >= facts.definition.patience_s:
+            transition = stop_work(state, facts, ASKED, why)
+            expired = transition.state.stopping._replace(kill_at_s=facts.now_s)
+            return transition._replace(state=transition.state._replace(stopping=expired))
+        is_unlimited = facts.definition.stop_timeout_s is None and has_no_stop_timeout(unit)
+        if is_unlimited and stopping_s >= SHUTDOWN_STOP_S:
+            return stop_work(state, facts, ASKED, why)
+    return None
 
 
 # The stop
@@ -189,7 +211,7 @@ def _default_timeout_s(state: RuleState, facts: Facts) -> float:
         return inf
     if state.stopping.ended.unhealthy and not state.stopping.is_planned:
         return FAILED_STOP_S
-    return inf
+    return SHUTDOWN_STOP_S if facts.shutdown is ShutdownNotice.NODE else inf
 
 
 # After the stop

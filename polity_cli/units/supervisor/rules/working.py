@@ -155,7 +155,7 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
         return ending.stop_work(state, facts, ending.lost(why), why, LogLine(WARNING, text))
     if facts.must_end:
         return ending.stop_work(state, facts, ending.ASKED, "the supervisor is exiting")
-    return None
+    return ending.overdue_at_shutdown(state, facts)
 
 
 def _working(
