@@ -36,6 +36,7 @@ class QuorumHold:
     def __init__(self, began_s: float) -> None:
         self._began_s = began_s
         self._quorum_seen_s = -inf
+        self._is_first_poll = True
         self._reports: dict[str, NodeReport] = {}
         self._heard_s: dict[str, float] = {}
 
@@ -44,6 +45,8 @@ class QuorumHold:
 
     def is_vote_needed(self, census: VoterCensus | None, now_s: float) -> bool:
         """Return whether there is a quorum that depends on leaving voters. `census` is None if unknown."""
+        may_retry = self._is_first_poll and census is None
+        self._is_first_poll = False
         if census is not None:
             if census.is_quorum(census.staying):
                 return False
@@ -51,7 +54,10 @@ class QuorumHold:
                 self._quorum_seen_s = now_s
             elif not census.is_quorum(census.staying | census.leaving | census.silent):
                 return False
-        return now_s < self._quorum_seen_s + AGENT_RESTART_S
+            elif not census.is_quorum(census.staying | census.silent):
+                # The silent voters cannot form a quorum without the leaving ones, so wait for an answer.
+                self._quorum_seen_s = max(self._quorum_seen_s, self._began_s)
+        return may_retry or now_s < self._quorum_seen_s + AGENT_RESTART_S
 
     def must_stop_services(self, census: VoterCensus, now_s: float) -> bool:
         """Return whether the loss of the quorum is certain enough to stop healthy services."""

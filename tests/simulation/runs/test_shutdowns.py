@@ -117,6 +117,21 @@ def test_a_slow_stop_delays_a_reboot_up_to_its_limit(monkeypatch, unit_timeout, 
     assert expected_s <= world.exits["n0"] - 10 < expected_s + 5
 
 
+@pytest.mark.parametrize(("silent", "waits"), [({"n1"}, True), ({"n1", "n2"}, False), (set(), False)])
+def test_only_a_needed_voter_waits_after_an_unanswered_first_poll(monkeypatch, silent, waits):
+    monkeypatch.setattr(rules.VoterCensus, "is_quorum", lambda _, nodes: len(nodes) >= 2)
+    census = rules.VoterCensus(None, staying=set(), leaving={"n0"}, silent=silent)
+    hold = QuorumHold(100)
+    assert hold.is_vote_needed(census, 104) == waits
+    assert not hold.is_vote_needed(census, 100 + rules.AGENT_RESTART_S)
+
+
+def test_a_failed_first_poll_is_repeated_once():
+    hold = QuorumHold(100)
+    assert hold.is_vote_needed(None, 100)
+    assert not hold.is_vote_needed(None, 100.5)
+
+
 def returning(value):
     return lambda *_, **__: value
 
