@@ -46,6 +46,14 @@ class Signal(NamedTuple):
     unit: str = ""
     value: bytes = b""
 
+    @property
+    def is_deactivating(self) -> bool:
+        return b"\0deactivating\0" in self.value
+
+    @property
+    def has_no_job(self) -> bool:
+        return b"\0Job\0" in self.value and b"/org/freedesktop/systemd1/job/" not in self.value
+
 
 class Listener:
     """Connects at the first subscription, and again whenever the connection ends."""

@@ -63,6 +63,28 @@ def test_stopping_bound_units_keeps_the_role_but_a_crash_does_not(site):
     wait_for(lambda: "java.service has failed" in host.do("polity log main"), 60, "the crash", seen=host.log)
 
 
+def test_a_bound_unit_that_announces_its_stop_and_fails_has_crashed(site):
+    host = site["db1"]
+    program = (
+        "systemd-notify --ready; until rm /run/fatal 2>/dev/null; do sleep 0.2; done; "
+        "systemd-notify STOPPING=1; exit 1"
+    )
+    install(host, "front.service", f"[Unit]\nWants=fatal.service\n{SLEEPS}")
+    install(
+        host,
+        "fatal.service",
+        "[Unit]\nBindsTo=front.service\nAfter=front.service\n"
+        f"[Service]\nType=notify\nNotifyAccess=all\nExecStart=sh -c '{program}'\n",
+    )
+    host.do("polity service add front")
+    wait_for(lambda: is_active(host, "fatal"), 60, "the bound unit", seen=host.log)
+
+    host.do("touch /run/fatal")
+    wait_for(
+        lambda: "fatal.service has failed" in host.do("polity log front"), 60, "the crash", seen=host.log
+    )
+
+
 def test_only_a_pin_with_no_start_blocks_other_units(site):
     host = site["db1"]
     install(host, "db.service", SLEEPS)

@@ -80,9 +80,12 @@ def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
     state = snapshot.states[name]
     if lost := snapshot.sights[name].lost:
         return lost
-    if state["Job"] or not is_down(state) or was_stopped_on_request(state):
+    if state["Job"] or not is_down(state):
         return ""
-    if state["ActiveState"] == ActiveState.FAILED:
+    has_failed = state["ActiveState"] == ActiveState.FAILED
+    if was_stopped_on_request(state) and not (has_failed and name in snapshot.self_stopped):
+        return ""
+    if has_failed:
         return f"{name} has failed: {state['Result']}"
     has_exited = has_main_ended_first(state) and state["RemainAfterExit"] != "yes"
     return how_it_ended(name, state) if has_exited and snapshot.has_dropped_out(name, leader) else ""

@@ -28,6 +28,8 @@ class UnitSnapshot(NamedTuple):
     """When the last job of `--with` has ended on this node; inf while one runs."""
     has_leftovers: bool = False
     """Whether workers of a stopped service are still running in login sessions."""
+    self_stopped: frozenset[str] = frozenset()
+    """The units whose latest stop is known to have begun without a request."""
 
     def followers_of(self, unit: str) -> list[str]:
         """Return the followers that start with a named unit. A job of a timer is none of them."""

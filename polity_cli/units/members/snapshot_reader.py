@@ -48,7 +48,12 @@ class SnapshotReader:
             self._latest = UnitSnapshot(self._definition, states, {}, jobs, needs, self._hidden(states))
         sights = {name: self._members.sight(name, state) for name, state in states.items()}
         has_leftovers = self._leftovers.stop(states.values())
-        return self._latest._replace(sights=sights, job_until_s=job_until_s, has_leftovers=has_leftovers)
+        self_stopped = frozenset(
+            name for name in states if self._watcher.has_stopped_itself(name, states[name])
+        )
+        return self._latest._replace(
+            sights=sights, job_until_s=job_until_s, has_leftovers=has_leftovers, self_stopped=self_stopped
+        )
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""

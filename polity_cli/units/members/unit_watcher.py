@@ -8,6 +8,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.systemd_signals import Listener, Signal, SignalKind
 from polity_cli.units.members.members import Members
+from polity_cli.units.members.states import time_of
 
 _SHORTEST_PAUSE_S = 0.02
 _LONGEST_PAUSE_S = 2.0
@@ -27,7 +28,8 @@ class UnitWatcher:
         self._valid_until_s = -inf
         self._changed_s = monotonic()
         self._woken = Stop()
-        self._heard: dict[tuple[str, SignalKind], bytes] = {}
+        self._heard: dict[tuple[str, SignalKind], Signal] = {}
+        self._self_stop_s: dict[str, float] = {}
         listener.subscribe(self._on_systemd_signal)
 
     def look(self) -> dict[str, State]:
@@ -37,6 +39,14 @@ class UnitWatcher:
             if self._woken.is_set() or not is_valid:
                 self._read()
             return self._states
+
+    def has_stopped_itself(self, name: str, state: State) -> bool:
+        """Return whether a unit's latest stop began without a job, for example with STOPPING=1.
+
+        Only the signal shows this. Afterwards, the unit looks the same as after `systemctl stop`.
+        """
+        changed_s = max(time_of(state, "ActiveExit"), time_of(state, "InactiveExit"))
+        return self._self_stop_s.get(name, -inf) >= changed_s
 
     def wait(self, stop: Stop) -> None:
         """Sleep until a member may have changed since the last poll, or until `stop` is set."""
@@ -69,8 +79,12 @@ class UnitWatcher:
             return
         # A daemon that updates its status line causes signals without any news.
         subject = (signal.unit, signal.kind)
-        if self._heard.get(subject) != signal.value:
-            self._heard[subject] = signal.value
+        previous = self._heard.get(subject)
+        if previous != signal:
+            self._heard[subject] = signal
+            begins_stop = signal.is_deactivating and not (previous and previous.is_deactivating)
+            if begins_stop and signal.has_no_job:
+                self._self_stop_s[signal.unit] = monotonic()
             self.wake()
 
 
