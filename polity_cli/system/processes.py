@@ -5,6 +5,7 @@ import errno
 import os
 import shlex
 import shutil
+import signal
 import stat
 import time
 from collections.abc import Iterable, Iterator
@@ -211,3 +212,12 @@ def not_started(error: OSError, name: str) -> NotStarted:
     if error.errno == errno.ENOENT:
         return NotStarted(message, 127, hint=_not_found_hint(name))
     return NotStarted(message, 126, hint="it must be executable, and a script must begin with #!")
+
+
+def is_being_killed(pid: int) -> bool:
+    """Return whether SIGKILL is pending. Such a process runs no more code, but may hang in the kernel."""
+    with suppress(OSError), open(f"/proc/{pid}/status", "rb") as status:
+        for line in status:
+            if line.startswith(b"ShdPnd:"):
+                return bool(int(line.split()[1], 16) & (1 << (signal.SIGKILL - 1)))
+    return False

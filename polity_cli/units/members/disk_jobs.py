@@ -66,11 +66,15 @@ def command_processes(runner: int) -> list[int]:
     """Return the live processes of a job's command, without the runner and its watchdog.
 
     Those two record the job's result, which may take long without a quorum, and do not write to the disk.
+    A killed process is omitted too, because it can hang on a dead disk indefinitely. It cannot start another
+    write, and its open files keep the mount busy.
     """
     pids = []
     for watchdog in processes.children(runner):
         pids += [pid for pid in processes.family(watchdog) if pid != watchdog]
-    return [pid for pid in pids if processes.state_of(pid) not in ("", "Z")]
+    return [
+        pid for pid in pids if processes.state_of(pid) not in ("", "Z") and not processes.is_being_killed(pid)
+    ]
 
 
 def _is_locked(fd: int) -> bool:
