@@ -52,6 +52,7 @@ class LeftoverWorkers:
     """
 
     def __init__(self) -> None:
+        self._began_s = monotonic()
         self._kill_at_s: dict[str, float] = {}
         """By the control group of each session that has received SIGTERM."""
 
@@ -59,6 +60,9 @@ class LeftoverWorkers:
         """Send the signals that are due, and return whether any worker was left. Raises OSError."""
         kill_at_s = {}
         for state in states:
+            # A daemon that survived a restart before this supervisor began may be the one that is serving.
+            if not systemd.is_down(state) and time_of(state, "InactiveEnter") < self._began_s:
+                continue
             for session in _sessions_of(state):
                 # The state may be outdated, so a later session could belong to the next start.
                 if session.opened_us / 1e6 >= time_of(state, "InactiveEnter"):
