@@ -52,6 +52,8 @@ class LeftoverWorkers:
     """
 
     def __init__(self) -> None:
+        self.killed_s = 0.0
+        """When the latest SIGKILL became due, or 0."""
         self._began_s = monotonic()
         self._kill_at_s: dict[str, float] = {}
         """By the control group of each session that has received SIGTERM."""
@@ -77,6 +79,7 @@ class LeftoverWorkers:
                     processes.signal_all(pids, signal.SIGTERM)
                 elif monotonic() >= kill_at_s[group]:
                     processes.signal_all(pids, signal.SIGKILL)
+                    self.killed_s = max(self.killed_s, kill_at_s[group])
         self._kill_at_s = kill_at_s
         return bool(kill_at_s)
 

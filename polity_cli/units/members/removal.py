@@ -11,7 +11,6 @@ from math import inf
 from time import monotonic
 
 from polity_cli.errors import Unfit
-from polity_cli.system import systemd
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
@@ -21,11 +20,10 @@ from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import (
-    has_main_ended_first,
     has_no_stop_timeout,
     stop_began_s,
-    time_of,
-    was_main_killed,
+    was_killed_after_timeout,
+    was_killed_in_earlier_stop,
 )
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.members.unit_watcher import pause_since
@@ -255,31 +253,9 @@ class Removal:
 
     def _note_timeouts(self, states: dict[str, State]) -> None:
         for name, state in states.items():
-            if name not in self._within_time and _was_killed_in_earlier_stop(state):
+            if name not in self._within_time and was_killed_in_earlier_stop(state):
                 self._has_systemd_killed = True
             if state["Result"] != UnitResult.TIMEOUT:
                 self._within_time.add(name)
-            elif name in self._within_time and _was_killed_after_timeout(state):
+            elif name in self._within_time and was_killed_after_timeout(state):
                 self._has_systemd_killed = True
-
-
-def _was_killed_in_earlier_stop(state: State) -> bool:
-    """Return whether a running service was killed by `systemctl stop`, a shutdown or `last_resort.sh`."""
-    if state["Result"] not in (UnitResult.TIMEOUT, UnitResult.SIGNAL):
-        return False
-    was_up = time_of(state, "ActiveExit") > time_of(state, "InactiveExit")
-    if not was_up or has_main_ended_first(state):
-        return False
-    if state["Result"] == UnitResult.TIMEOUT:
-        return _was_killed_after_timeout(state)
-    return was_main_killed(state)
-
-
-def _was_killed_after_timeout(state: State) -> bool:
-    """Return whether a time-out has led to KILL. After that of a stop command, TERM may have sufficed."""
-    if not state["Id"].endswith(".service"):
-        return False
-    if was_main_killed(state) or state["SubState"].endswith("sigkill"):
-        return True
-    commands = systemd.commands_in(f"{state['ExecStop']} {state['ExecStopPost']}")
-    return is_down(state) and all(command.has_succeeded for command in commands)

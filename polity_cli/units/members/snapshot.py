@@ -30,6 +30,8 @@ class UnitSnapshot(NamedTuple):
     """Whether workers of a stopped service are still running in login sessions."""
     self_stopped: frozenset[str] = frozenset()
     """The units whose latest stop is known to have begun without a request."""
+    killed_s: float = 0.0
+    """When a unit or its workers were last killed without ending the term, or 0."""
 
     def followers_of(self, unit: str) -> list[str]:
         """Return the followers that start with a named unit. A job of a timer is none of them."""

@@ -12,7 +12,14 @@ from polity_cli.units.members.login_sessions import LeftoverWorkers
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
-from polity_cli.units.members.states import awaits_restart, is_running, is_up, stop_began_s, time_of
+from polity_cli.units.members.states import (
+    awaits_restart,
+    is_running,
+    is_up,
+    stop_began_s,
+    time_of,
+    was_killed_in_earlier_stop,
+)
 from polity_cli.units.members.unit_watcher import UnitWatcher
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
@@ -33,6 +40,7 @@ class SnapshotReader:
         self._listed: list[str] = []
         self._job_until_s = 0.0
         self._leftovers = LeftoverWorkers()
+        self._killed_s: dict[str, float] = {}
 
     def look(self, since_s: float) -> UnitSnapshot:
         """Look at the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
@@ -52,7 +60,11 @@ class SnapshotReader:
             name for name in states if self._watcher.has_stopped_itself(name, states[name])
         )
         return self._latest._replace(
-            sights=sights, job_until_s=job_until_s, has_leftovers=has_leftovers, self_stopped=self_stopped
+            sights=sights,
+            job_until_s=job_until_s,
+            has_leftovers=has_leftovers,
+            self_stopped=self_stopped,
+            killed_s=self._latest_kill_s(states),
         )
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
@@ -65,6 +77,16 @@ class SnapshotReader:
                 self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ()
             )
         return latest._replace(sights=sights, job_until_s=self._look_for_job())
+
+    def _latest_kill_s(self, states: Mapping[str, State]) -> float:
+        """Return `killed_s`. A kill that a unit's state still shows is left for `Removal` to report."""
+        latest_s = self._leftovers.killed_s
+        for name, state in states.items():
+            if was_killed_in_earlier_stop(state):
+                self._killed_s[name] = time_of(state, "InactiveEnter") if is_down(state) else monotonic()
+            else:
+                latest_s = max(latest_s, self._killed_s.get(name, 0.0))
+        return latest_s
 
     def _look_for_job(self) -> float:
         """Return `job_until_s`. A job that was killed has left no time, and counts as ending now."""

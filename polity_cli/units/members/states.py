@@ -105,3 +105,25 @@ def failed_step(state: State) -> str:
         if not is_main_process and (failure := systemd.failure_in(state[key])):
             return f"{key}={failure}"
     return ""
+
+
+def was_killed_in_earlier_stop(state: State) -> bool:
+    """Return whether a running service was killed by `systemctl stop`, a shutdown or `last_resort.sh`."""
+    if state["Result"] not in (UnitResult.TIMEOUT, UnitResult.SIGNAL):
+        return False
+    was_up = time_of(state, "ActiveExit") > time_of(state, "InactiveExit")
+    if not was_up or has_main_ended_first(state):
+        return False
+    if state["Result"] == UnitResult.TIMEOUT:
+        return was_killed_after_timeout(state)
+    return was_main_killed(state)
+
+
+def was_killed_after_timeout(state: State) -> bool:
+    """Return whether a time-out has led to KILL. After that of a stop command, TERM may have sufficed."""
+    if not state["Id"].endswith(".service"):
+        return False
+    if was_main_killed(state) or state["SubState"].endswith("sigkill"):
+        return True
+    commands = systemd.commands_in(f"{state['ExecStop']} {state['ExecStopPost']}")
+    return is_down(state) and all(command.has_succeeded for command in commands)

@@ -7,7 +7,7 @@ and the machine may be about to power off. The supervisor therefore keeps the ti
 from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
-from time import time
+from time import monotonic, time
 
 from polity_cli.run.reporter import Reporter
 from polity_cli.system import files
@@ -27,17 +27,21 @@ class KillLog:
         self._node = node
         self._reporter = reporter
         self._kills: set[str] = set()
+        self._latest_s = 0.0
         self._saving: Future[None] | None = None
 
     def load(self) -> None:
         """Report the kills that earlier supervisors have recorded."""
         self._node.in_background("kill log", self._read)
 
-    def record(self) -> None:
-        """Report and save a kill that has just happened."""
-        now = int(time())
-        self._kills.add(str(now))
-        self._reporter.describe(killed_at=now)
+    def record(self, killed_s: float) -> None:
+        """Report and save a kill, if it is newer than the last one. `killed_s` uses `time.monotonic`."""
+        if killed_s <= self._latest_s:
+            return
+        self._latest_s = killed_s
+        killed_at = int(time() - (monotonic() - killed_s))
+        self._kills.add(str(killed_at))
+        self._reporter.describe(killed_at=killed_at)
         self._saving = self._node.in_background("kill log", self._save)
 
     def flush(self) -> None:

@@ -86,6 +86,8 @@ class Supervisor:
         for remark in decision.remarks:
             logger.log(remark.level, "%s", remark.text)
         self._enter(decision.state)
+        if facts.members.snapshot is not None:
+            self._kill_log.record(facts.members.snapshot.killed_s)
         self._act(decision)
         self._publisher.publish_findings(self._storage.condition())
         self._publisher.publish(decision, facts)
@@ -205,7 +207,7 @@ class Supervisor:
         removal = self._node.group.removal
         if removal is not None and removal.has_killed and not self._custody.has_killed:
             self._custody.has_killed = True
-            self._kill_log.record()
+            self._kill_log.record(monotonic())
 
     def _answer(self, decision: Decision) -> None:
         if decision.answer is not None:

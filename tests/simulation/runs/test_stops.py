@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.units.supervisor.kill_log import KillLog
 from tests.simulation.runs import stops
 
 pytestmark = pytest.mark.slow
@@ -24,3 +25,11 @@ SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in (0, 2, 3
 )
 def test_services_stop_and_stay_stopped(draw, seed):
     assert not stops.play(draw(seed)).resets
+
+
+@pytest.mark.parametrize("script", [stops.draw_bound_unit(2), stops.draw_workers(0)], ids=["unit", "workers"])
+def test_a_kill_is_reported_although_the_role_stays(monkeypatch, script):
+    kills = []
+    monkeypatch.setattr(KillLog, "_save", lambda log: kills.append(log))
+    stops.play(script._replace(incidents=script.incidents[:3]))
+    assert len(kills) == 1
