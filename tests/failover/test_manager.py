@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.client.client import Client
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.operation import Verdict
@@ -222,6 +223,13 @@ def test_a_command_that_cannot_be_killed_is_not_started_again(with_job, tmp_path
     managed = manage(with_job(20.0), takeover_delay=0, only_if=command, only_if_timeout=0.2)
     assert managed.log[1:] == ["job: this node is not eligible to take over: only_if timed out after 0.2 s"]
     assert started.read_text() == "\n"
+
+
+@pytest.mark.parametrize(("is_shutting_down", "actions"), [(False, ["take from n1 1"]), (True, [])])
+def test_a_node_that_is_shutting_down_takes_nothing_over(with_job, monkeypatch, is_shutting_down, actions):
+    cluster = with_job(0.0)
+    monkeypatch.setattr(Client.dialer, "is_shutting_down", lambda: is_shutting_down)
+    assert manage(cluster, takeover_delay=0).actions == actions
 
 
 def test_the_command_runs_only_if_there_is_something_to_do(with_job, tmp_path):

@@ -138,7 +138,7 @@ def test_a_node_of_the_previous_release_shuts_down_with_the_others(site, old):
         )
     site.hosts[old].do("systemctl daemon-reload; systemctl restart polity")
     add_store(site)
-    begin_shutdown(*reversed(site.hosts))
+    begin_shutdown(*site.hosts)
     power_off(site, *site.hosts)
     assert logged(site, "store") == ["db1 started", "db1 saved"]
     power_on(site)

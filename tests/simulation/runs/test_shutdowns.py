@@ -84,7 +84,13 @@ def test_the_service_returns_after_a_cancelled_shutdown():
     assert 40 < play(CANCELLED).starts[1][1] < 60
 
 
-def test_nothing_fails_over_to_a_standby_that_is_shutting_down():
+@pytest.mark.parametrize(
+    "unavailable",
+    [(Reporter, "_take_shutdown_notice"), (lifecycle, "check_no_shutdown")],
+    ids=["told by systemd", "told by the agent"],
+)
+def test_nothing_fails_over_to_a_standby_that_is_shutting_down(monkeypatch, unavailable):
+    monkeypatch.setattr(*unavailable, returning(None))
     assert play(SLOW_STANDBY).starts[1][1] > POWER_ON_S
 
 
