@@ -59,7 +59,7 @@ from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.questions import Topic
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
-from polity_cli.transport.subscription import subscribe
+from polity_cli.transport.subscription import subscribe, wake_subscriber
 from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
@@ -201,6 +201,8 @@ class Agent:
         finally:
             self._leaving.wait()
             self._stopping.set()
+        if coordinator.is_shutting_down and self._voters_serf is not None and self._node is not None:
+            wake_subscriber(self._voters_serf, self._settings.namespace, self._node)
 
     def _reload(self) -> str:
         """Apply the current configuration. Returns the reason if it was rejected, or ""."""

@@ -34,7 +34,7 @@ class ShutdownCoordinator:
         self._reports = reports
         self._notify = notify
         self._changed = Stop()
-        self._is_shutting_down = False
+        self.is_shutting_down = False
         self._leaving: set[str] = set()
         """The voters whose latest answer announced a shutdown."""
         self._poll_s = _POLL_S
@@ -47,7 +47,7 @@ class ShutdownCoordinator:
         """Return when the agent may exit: after `terminated` is set, and at the latest at `abort`."""
         self._changed = Stop(terminated)
         while not terminated.is_set():
-            if self._is_shutting_down:
+            if self.is_shutting_down:
                 terminated.wait(_POLL_S)
             else:
                 self._changed.wait()
@@ -65,14 +65,14 @@ class ShutdownCoordinator:
         for _ in range(2):
             answer = self._client.dialer.is_shutting_down(_SYSTEMD_LIMIT_S)
             if answer is not None:
-                self._is_shutting_down = answer
+                self.is_shutting_down = answer
                 break
-        self._reports.announce_shutdown(stage if self._is_shutting_down else ShutdownStage.NONE)
+        self._reports.announce_shutdown(stage if self.is_shutting_down else ShutdownStage.NONE)
 
     def _hold_quorum(self, abort: Stop) -> None:
         hold = QuorumHold(monotonic())
         shown = ""
-        while self._is_shutting_down and (awaited := self._poll(hold, abort)):
+        while self.is_shutting_down and (awaited := self._poll(hold, abort)):
             if hold.is_over_limit(monotonic()):
                 logger.error(
                     "shutting down after waiting %g s for %s; services that still run there will be killed",

@@ -24,13 +24,13 @@ safely.
 
 import os
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from time import monotonic
 from typing import TypeGuard
 
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
-from polity_cli.errors import SerfProtocolError, SerfRequestError, SerfTimeout, SerfUnreachable
+from polity_cli.errors import SerfError, SerfProtocolError, SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change, follow
 from polity_cli.serf.streams import Stream
@@ -96,6 +96,16 @@ def subscribe(
                     handle(client, event)
             except (SerfUnreachable, SerfTimeout, SerfProtocolError):
                 continue  # `follow` notices, reports the error and connects again
+
+
+def wake_subscriber(client: SerfClient, namespace: str, node: str) -> None:
+    """Send this node a harmless query, so that `subscribe` notices its stop before the next tick."""
+    with suppress(SerfError):
+        client.query(namespace, _new_probe(), filter_nodes=[node], timeout_s=DISCONNECT_TIMEOUT_S)
+
+
+def _new_probe() -> bytes:
+    return codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
 
 
 def _start_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> "SafeDisconnect | None":
@@ -167,7 +177,7 @@ class SafeDisconnect:
         return True
 
     def _send_probe(self) -> None:
-        probe = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+        probe = _new_probe()
         self._probes.add(probe)  # earlier probes may still arrive
         self._probed_s = monotonic()
         self.client.query(self._namespace, probe, filter_nodes=[self._node], timeout_s=DISCONNECT_TIMEOUT_S)
