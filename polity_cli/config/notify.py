@@ -13,7 +13,6 @@ _FORMATS = ("slack", "text")
 DEFAULT_RUNBOOK = "docs/operations/troubleshooting.md"
 INSTALLED_RUNBOOKS = (DEFAULT_RUNBOOK, "docs/troubleshooting.md")
 """The settings that mean the installed manual. The second is the default of earlier releases."""
-"""Stands for that page of the installed manual."""
 
 
 class NotifySettings(NamedTuple):

@@ -18,13 +18,13 @@ Whenever this process might hold the role, the role is recorded in the run file 
 Terminals and signals are handled by `Frontend` and `RunWork`, not here.
 """
 
+import signal
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from errno import ENOSPC
 from functools import partial
 from math import ceil
-from signal import SIGKILL
 
 from polity_cli.client.client import Client
 from polity_cli.client.drains import DrainWatch
@@ -200,7 +200,7 @@ class Run:
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.has_lost_quorum:
             self._reporter.on_lost_quorum(held.tenure.term)
-            if ended.code == 128 + SIGKILL:
+            if ended.code == 128 + signal.SIGKILL:
                 self._reporter.on_kill()
         if ended.may_run_on:
             held.note_survivors()

@@ -52,7 +52,7 @@ def test_options_after_the_command_belong_to_it(place: Place) -> None:
         (("--term", "7", "--wait", "nan"), "number of seconds"),
         (("--term", "7", "--conflict-exit-code", "0"), "not in the range"),
         (("--term", "7", "--conflict-exit-code", "256"), "not in the range"),
-        (("--term", "7", "--role", " backup"), "blank"),
+        (("--term", "7", "--role", " backup"), "whitespace"),
         (("--term", "7", "--role", ""), "empty"),
         (("--term", "7", "--json", "--", "true"), "CMD writes to stdout"),
         (("--show", "--term", "7"), "--show and --term cannot be used together"),
@@ -89,7 +89,7 @@ def test_show_prints_the_state_and_changes_nothing(place: Place) -> None:
         7,
     )
     assert (
-        f"; a command of term 7 (process {place.process()}) runs"
+        f"; a command of term 7 (process {place.process()}) is running"
         in place.run(None, options=("--show",)).stdout
     )
 

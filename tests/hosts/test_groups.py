@@ -101,7 +101,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
         "list var-data.mount first" in db1.run("polity service add shop var-data.mount --fence none").stderr
     )
     assert "1min 30s for shop.service" in add("volume var-data.mount shop --ip 10.0.0.110/24 --fence manual")
-    assert "guards volume.service, var-data.mount" in db1.run("polity service add shop").stderr
+    assert "omits volume.service, var-data.mount" in db1.run("polity service add shop").stderr
 
     db2.do("systemctl revert shop var-data.mount; systemctl restart shop var-data.mount")
     assert not is_mounted(db2)

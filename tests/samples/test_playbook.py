@@ -139,7 +139,7 @@ def test_a_failed_migration_can_be_repeated(site: Site, first: Play, request: py
     failed = Play(
         site,
         "--limit=db1,db2",
-        "--start-at-task=The migration, on one node",
+        "--start-at-task=Run the migration on one node",
         release="2026.48",
         longest_migration_s=5,
     )
