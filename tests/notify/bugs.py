@@ -109,7 +109,7 @@ def a_booting_voter_has_lost_its_quorum(patch):
 @found_by("that_a_retry")
 def a_running_retry_is_not_awaited(patch):
     def delay_s(shipped, job, retries):
-        return shipped(job._replace(last=job.last._replace(fate=tracker.Fate.ENDED)), retries)
+        return shipped(job._replace(last=job.last._replace(fate=tracker.SlotOutcome.ENDED)), retries)
 
     _wrap(patch, tracker, "_delay_for_retries_s", delay_s)
 
