@@ -1,6 +1,7 @@
 """Loads the mirror code of a release beside the current code, so that simulated nodes can run either."""
 
 import atexit
+import re
 import shutil
 import tempfile
 from functools import cache
@@ -23,7 +24,9 @@ def released_mirror():
     package = folder / "released_mirror"
     package.mkdir()
     for path in exported(RELEASE, folder).glob("polity_cli/units/storage/mirror/*.py"):
-        (package / path.name).write_text(path.read_text().replace(_CURRENT, _RELEASED))
+        source = path.read_text().replace(_CURRENT, _RELEASED)
+        # The release imports this class from the current `wire` package under its former name.
+        (package / path.name).write_text(re.sub(r"\bFlaw\b", "ServiceProblem", source))
     storage.__path__.append(str(folder))
     try:
         import_module(f"{_RELEASED}.storage")
