@@ -4,10 +4,14 @@ import gc
 import os
 import signal
 import sys
+import warnings
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
 Mask = Collection[int]
+
+# Python 3.12 warns that the child may inherit a lock from another thread. `fork` rules out taking such locks.
+warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning, __name__)
 
 
 def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> int:
