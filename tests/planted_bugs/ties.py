@@ -11,6 +11,7 @@ from polity_cli.units.fences import watchdog
 from polity_cli.units.members.duty import StopFacts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import BackgroundTask
+from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.units.watchdog_owner import Owner
 from tests.planted_bugs.checks import TiedRuns
 from tests.planted_bugs.decisions import alter_decisions, alter_facts, with_timers
@@ -40,7 +41,7 @@ def _before(patch, owner, name, first):
     patch.setattr(owner, name, lambda *arguments: (first(*arguments), shipped(*arguments))[1])
 
 
-@bug(_finds("G1", Incident(6.0, "n0", Kind.KILL_RUNNER), **MANUAL))
+@bug(_finds("G1", Incident(6.0, "n0", Kind.KILL_RUNNER), RECALL, **MANUAL))
 def a_new_supervisor_assumes_that_nothing_is_here(patch):
     def assume(facts):
         if facts.role.lease is not None or not facts.lock.is_owed:
@@ -48,6 +49,8 @@ def a_new_supervisor_assumes_that_nothing_is_here(patch):
         return facts._replace(members=facts.members._replace(stop=StopFacts(is_gone=True)))
 
     alter_facts(patch, Mode.STOPPING, assume)
+    # A resource that it did notice would be "stopped" again and again, without any simulated time passing.
+    patch.setattr(Facts, "stray", "")
 
 
 @bug(_finds("G1", RECALL))
