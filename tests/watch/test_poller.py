@@ -247,8 +247,9 @@ def test_a_founding_is_not_logged_as_a_recovery(simulated, caplog):
     assert made.poller.poll()
     [line] = caplog.messages
     assert line.startswith(
-        "cannot determine the role holders: no polity cluster has been bootstrapped on these nodes. run"
+        "cannot determine the role holders: no polity cluster has been bootstrapped on these nodes. if this"
     )
+    assert "run `polity found`" in line
 
 
 def test_after_an_error_it_asks_about_all_roles(roles, caplog) -> None:
