@@ -55,73 +55,58 @@ from tests.netns.outages import LEASE_S
 from tests.support.sessions import session_on
 
 ROLE = "bench"
+_BENCHMARKS = {
+    "elections": "election latency, compared with a bare Serf query (the default)",
+    "succession": "failover time of a role without a lease (needs root)",
+    "changes": "clusters with many roles, and adding voters",
+    "etcd": "election latency, compared with etcd",
+    "faults": "election latency during faults (needs root)",
+    "soak": "memory and open files after 100,000 elections in one process",
+    "http": "the cost of HTTP checks and monitoring",
+    "takeover": "failover time of a service, compared with keepalived (needs root)",
+    "busy": "unwanted stops on a busy machine (needs root)",
+    "idle": "the cost of idle locks, compared with etcd",
+    "loss": "unwanted stops during packet loss (needs root)",
+    "queue": "how quickly and fairly a lock passes between commands, compared with etcd",
+    "hold": "the same for locks in Python",
+    "load": "throughput with 1 to 64 clients, compared with etcd",
+    "links": "slow networks, busy agents and partitions (needs root)",
+    "jobs": "many cron jobs that start in the same second",
+    "recipes": "failover time of the samples after a power failure (needs root)",
+    "fleet": "a cluster of 100 nodes with five voters",
+    "status": "`polity status` with 500 roles",
+    "notify": "the delay of notifications",
+    "pacemaker": "resource use and switchover time, compared with Pacemaker (needs root)",
+    "crowded": "unwanted stops under CPU load, compared with Pacemaker (needs root)",
+    "start": "the duration of `polity elect` in a shell",
+}
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
-    parser.add_argument(
-        "what",
-        nargs="?",
-        choices=(
-            "elections",
-            "succession",
-            "changes",
-            "etcd",
-            "faults",
-            "soak",
-            "http",
-            "takeover",
-            "busy",
-            "idle",
-            "loss",
-            "queue",
-            "hold",
-            "load",
-            "links",
-            "jobs",
-            "recipes",
-            "fleet",
-            "status",
-            "notify",
-            "pacemaker",
-            "crowded",
-            "start",
-        ),
-        default="elections",
-        help="elections; how long a role has no living holder (needs root); many roles and voters; "
-        "elections beside etcd; under faults (needs root); what checks by HTTP cost an agent; "
-        "how soon a service is back, beside keepalived (needs root); whether a busy machine ends a healthy "
-        "service (needs root); what idle services cost, beside etcd; "
-        "whether lost packets end a service (needs root); "
-        "how soon and in which order waiters are served, beside etcd; "
-        "the same for blocks of Python; "
-        "operations a second with 1 to 64 clients, beside etcd; "
-        "slow links, busy agents and cuts (needs root); "
-        "many cron jobs at the same second; "
-        "how soon the samples are back after a pulled plug (needs root); "
-        "five voters among 100 nodes; "
-        "`polity status` for 500 roles; "
-        "the delay of notifications; "
-        "what ten tied services cost, and a planned move, beside Pacemaker (needs root); "
-        "whether busy processes stop those services (needs root); "
-        "how long `polity elect` takes from a shell; "
-        "or whether 100,000 elections in one process leave memory and open files where they were",
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench",
+        description="Measures polity on real Serf agents. Run it on an idle machine.",
+        epilog="benchmarks:\n" + "\n".join(f"  {name:<12}{text}" for name, text in _BENCHMARKS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--quick", action="store_true", help="a quarter of the rounds, or a tenth")
+    parser.add_argument(
+        "what", nargs="?", choices=_BENCHMARKS, default="elections", metavar="NAME", help="see below"
+    )
+    parser.add_argument("--quick", action="store_true", help="run fewer or shorter rounds")
     parser.add_argument("--json", action="store_true", help="figures as JSON on standard output")
     parser.add_argument(
         "--row",
         action="append",
         metavar="NODES,HOOK_MS,JOBS,JOB_S",
-        help="of jobs: only this row; 0 ms: agents",
+        help="for jobs: only this row; 0 ms: agents",
     )
-    parser.add_argument("--lease", type=int, default=LEASE_S, metavar="SECONDS", help="of takeover and busy")
+    parser.add_argument("--lease", type=int, default=LEASE_S, metavar="SECONDS", help="for takeover and busy")
     parser.add_argument(
-        "--only-writer", action="store_true", help="of busy: load the disk, but not the cores"
+        "--only-writer", action="store_true", help="for busy: load the disk, but not the cores"
     )
-    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="of fleet and status [100]")
-    parser.add_argument("--part", action="append", choices=PARTS, help="of fleet: only this part")
-    parser.add_argument("--spinners", type=int, default=50, metavar="N", help="of crowded [50]")
+    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="for fleet and status [100]")
+    parser.add_argument("--part", action="append", choices=PARTS, help="for fleet: only this part")
+    parser.add_argument("--spinners", type=int, default=50, metavar="N", help="for crowded [50]")
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
         parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
