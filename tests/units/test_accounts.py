@@ -45,3 +45,11 @@ def test_the_accounts_of_a_unit(monkeypatch, unit, user, group, expected):
     users = {"postgres": SimpleNamespace(pw_uid=7, pw_gid=8)}
     monkeypatch.setattr(accounts, "pwd", SimpleNamespace(getpwnam=users.__getitem__))
     assert list(accounts._ids_of({"Id": unit, "User": user, "Group": group})) == expected
+
+
+@pytest.mark.parametrize(("dynamic", "expected"), [("no", ("gid:root=0", "uid:root=0")), ("yes", ())])
+def test_a_dynamic_user_is_not_reported(monkeypatch, dynamic, expected):
+    state = {"Id": "a.service", "User": "root", "Group": "", "DynamicUser": dynamic}
+    monkeypatch.setattr(accounts.systemd, "show", lambda units, _: [state for _ in units])
+    definition = SimpleNamespace(services=["a.service"], mounts_before=lambda _: ["data.mount"])
+    assert accounts.account_ids(definition) == expected
