@@ -16,6 +16,7 @@ from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import is_requested_move
 from polity_cli.system.clock import Deadline
+from polity_cli.view.queues import with_missed_places
 from polity_cli.view.reader import read_queue_view, read_view
 from polity_cli.view.view import View
 
@@ -38,11 +39,14 @@ def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, w
 
 
 def _await_place(session: Session, seat: str, node: str, deadline: Deadline) -> None:
-    while deadline.left_s():
-        view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
-        if not view.queues or node in view.places(seat):
-            return
+    view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
+    # A voter that has just rebooted lacks the older places. It does see new ones, so ask the others once.
+    view = with_missed_places(session, view, [seat], node, deadline)
+    while view.queues and node not in view.places(seat):
         sleep(min(_POLL_S, deadline.left_s()))
+        if not deadline.left_s():
+            return
+        view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
 
 
 def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:

@@ -61,7 +61,8 @@ def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
     assert standby(cluster, "n2") == "present"
 
 
-def test_a_place_counts_although_this_voter_has_missed_it(cluster):
+def test_a_place_counts_although_this_voter_has_missed_it(cluster, monkeypatch):
+    monkeypatch.setattr(transfer_target, "sleep", lambda _: pytest.fail("waited for a known standby"))
     with cluster.without("n1"):
         enter(cluster, "n2")
     assert standby(cluster, "n2") == "present"
