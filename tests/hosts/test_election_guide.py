@@ -54,6 +54,7 @@ def serf(host, verb):
     return host.do(as_ops(f"{SERF_ENV} {command}"))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_the_guide(site_of):
     site = site_of(3)
