@@ -200,7 +200,11 @@ def test_a_client_that_was_kept_from_running_still_waits_for_the_handshake(monke
         peer.answer(seq)
         peer.until_closed()
 
-    monkeypatch.setattr(client_module, "monotonic", iter([0, 2 * LIMIT_S]).__next__)
+    # A client in a background thread must not use up the two readings.
+    clocks = {threading.get_ident(): iter([0, 2 * LIMIT_S]).__next__}
+    monkeypatch.setattr(
+        client_module, "monotonic", lambda: clocks.get(threading.get_ident(), time.monotonic)()
+    )
     with server(script, handshakes=False) as addr:
         SerfClient.connect(addr, connect_timeout_s=LIMIT_S).close()
 
