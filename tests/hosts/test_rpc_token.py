@@ -8,14 +8,16 @@ import pytest
 from tests.hosts.floating import steady_holder
 from tests.hosts.hosts import on_all, set_up, wait_for
 from tests.hosts.machine import ROOT
+from tests.support.pages import blocks
 
 pytestmark = pytest.mark.release
 
+PAGE = "operations/security"
 SERF_CONFIG = "/etc/serf/polity-node.json"
 
 
 def require_token(host):
-    page = (ROOT / "docs/operations/security.md").read_text(encoding="utf-8")
+    page = (ROOT / f"docs/{PAGE}.md").read_text(encoding="utf-8")
 
     def run_quoted(start):
         host.do(re.search(f"`({start}[^`]*)`", page)[1], timeout_s=120)
@@ -25,7 +27,7 @@ def require_token(host):
     run_quoted("chmod")
     config = json.loads(host.read(SERF_CONFIG)) | {"rpc_auth": host.read("/etc/polity/rpc-token").strip()}
     host.install(SERF_CONFIG, json.dumps(config), mode=0o600)
-    settings = re.search("```toml\n(.*?)```", page, re.DOTALL)[1]
+    [settings] = blocks(PAGE, "toml")
     host.install("/etc/polity/polity.toml", settings + host.read("/etc/polity/polity.toml"))
     run_quoted("systemctl restart")
     wait_for(lambda: host.run("polity voters").returncode == 0, 60, "the voters to respond", seen=host.log)
