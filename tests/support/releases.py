@@ -23,6 +23,7 @@ RELEASES = (
     "3245c83",
     "a17877d2",
     "6dbe0d46",
+    "ae33b1be",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
