@@ -19,6 +19,8 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S, Node
 from polity_cli.wire import electorate_codec
 
+DEFAULT_MIN_VOTES = 2
+"""A cluster that shrinks to three voters can still lose one, and a single voter never decides alone."""
 _MIN_VOTERS = 3
 _AGENT_START_S = 3.0
 """Enough for a `polity agent --vote &` on the previous line of a script to set its tag."""
@@ -113,8 +115,8 @@ def expected_voters(members: Iterable[Node]) -> int:
 
 
 def rule_for(voters: int) -> QuorumRule:
-    """Return the default rule, with a minimum that a bare majority of `voters` can meet."""
-    return SimpleMajority._replace(min_votes=min(SimpleMajority.min_votes, voters // 2 + 1))
+    """Return the default rule, a majority of at least two votes unless there is only one voter."""
+    return SimpleMajority._replace(min_votes=min(DEFAULT_MIN_VOTES, voters))
 
 
 def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:

@@ -81,7 +81,7 @@ def test_an_agent_that_cannot_vote_exits_and_leaves_no_tag(cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "quorum"),
-    [("found", 2), ("run job -- true", 2), ("found --min-votes 3", 3), ("found --percent 50", 3)],
+    [("found", 2), ("run job -- true", 2), ("found --min-votes 3", 3), ("found --percent 50", 2)],
 )
 def test_one_of_three_new_voters_may_fail_unless_the_rule_is_explicit(cluster, command, quorum):
     node = cluster(3, voters="agent").nodes[0]
@@ -94,3 +94,12 @@ def test_the_library_bootstraps_with_simple_majority(cluster):
     with Polity(rpc_addr=node.rpc_addr, state_dir=node.state_dir) as polity:
         polity.run_election("primary").result()
     assert ask(node, "voters").data["quorum"] == SimpleMajority(3) == 3
+
+
+@pytest.mark.slow
+def test_found_with_only_a_percentage_accepts_the_minimum_that_older_versions_stored(cluster):
+    node = cluster(3, voters="agent").nodes[0]
+    ok(ask(node, "found", "--percent", "60", "--min-votes", "3"))
+    assert ok(ask(node, "found", "--percent", "60")).data["rule"] == "more than 60 %, at least 3"
+    assert ask(node, "found", "--percent", "60", "--min-votes", "2").code == UNFIT
+    assert ask(node, "found", "--percent", "70").code == UNFIT

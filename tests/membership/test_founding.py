@@ -26,6 +26,7 @@ def expecting(node, voters):
 @pytest.mark.parametrize("voters", range(1, 10))
 def test_a_minority_of_the_expected_voters_may_fail(voters):
     assert rule_for(voters)(voters) == voters // 2 + 1
+    assert rule_for(voters).min_votes == (1 if voters == 1 else 2)
 
 
 def test_an_election_founds_the_polity_only_as_planned(cluster):

@@ -9,7 +9,7 @@ from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
+from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
@@ -40,9 +40,10 @@ from polity_cli.units.tie import ManagedService
 @click.option(
     "--min-votes",
     type=click.IntRange(1, 255),
-    default=3,
+    default=founding.DEFAULT_MIN_VOTES,
+    show_default=True,
     metavar="N",
-    help="Require at least N votes for a quorum [default: see above].",
+    help="Require at least N votes for a quorum.",
 )
 @with_options
 @click.pass_context
@@ -57,8 +58,8 @@ def found(
     Every Serf member with the tag polity=voter becomes a voter, and all of them must answer. If the cluster
     is already bootstrapped, the command changes nothing, and exits with 8 if it does not match the options.
 
-    By default a quorum is a majority, so one of three voters may fail. The default minimum is that majority,
-    but at most 3 votes. With --percent, the default minimum is always 3.
+    By default a quorum is a majority, so one of three voters may fail. A cluster that starts with a single
+    voter and neither --percent nor --min-votes has a minimum of 1 vote.
     """
     if percent < 50:
         raise BadInput(
@@ -76,7 +77,8 @@ def found(
             lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
         )
         if not is_new:
-            _check_match(electorate, expect, given_rule)
+            has_minimum = context.get_parameter_source("min_votes") is not ParameterSource.DEFAULT
+            _check_match(electorate, expect, given_rule, has_minimum=has_minimum)
         roll = electorate.current
         data = {
             "outcome": "founded" if is_new else "already_founded",
@@ -95,7 +97,9 @@ def found(
         return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
 
 
-def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | None) -> None:
+def _check_match(
+    electorate: Electorate, expect: int | None, rule: QuorumRule | None, *, has_minimum: bool
+) -> None:
     """Raise FoundingRefused if the existing polity does not match the given options."""
     roll = electorate.current
     hint = (
@@ -106,7 +110,10 @@ def _check_match(electorate: Electorate, expect: int | None, rule: QuorumRule | 
         raise FoundingRefused(
             f"the cluster is already bootstrapped with {roll.n} voters, not {expect}", hint=hint
         )
-    if rule is not None and rule != roll.rule:
+    if rule is None or rule == roll.rule:
+        return
+    # Up to 0.4.0, the same command stored a minimum of 3. A script that repeats it must still succeed.
+    if has_minimum or roll.rule != rule._replace(min_votes=SimpleMajority.min_votes):
         raise FoundingRefused(
             f"the cluster is already bootstrapped with a different quorum rule ({roll.rule})", hint=hint
         )
