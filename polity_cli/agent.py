@@ -37,6 +37,7 @@ from polity_cli.jobs.output import output_topics
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import VoterTagKeeper
 from polity_cli.membership.tending import MembershipMaintainer
+from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.board import ReportStore
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run.left_over import AbandonedRoles, give_back
@@ -379,7 +380,9 @@ class Agent:
 
     def _start_tag_keeper(self, serf: SerfClient, node: str) -> None:
         """Set the voter tag. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
-        keeper = VoterTagKeeper(self._settings.namespace, node)
+        voter_tags = VoterTags(self._settings, node, may_vote=True)
+        self._board.is_leaving = lambda: voter_tags.is_leaving
+        keeper = VoterTagKeeper(voter_tags, node)
         keeper.ensure_tag(serf)
         self._tag_keeper = keeper
         start_thread("voter tag", keeper.run, self._connect, self._stopping)

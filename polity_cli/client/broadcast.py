@@ -106,7 +106,8 @@ class Broadcaster:
 
     `electorate` is the newest voter list that the last operation saw. `polities` maps each node that replied
     to the current operation to its cluster ID. A reply from another cluster raises TwoPolities, unless
-    `ignores_other_polities` is set.
+    `ignores_other_polities` is set. `voter_ids` has the voter ID in each of those replies. `recipients` are
+    the nodes of every voter list that the current operation has used or proposed.
     """
 
     def __init__(
@@ -122,6 +123,8 @@ class Broadcaster:
         self.network = network
         self.rollbacks = RollbackDetector(remembered or {})
         self.polities: dict[str, bytes] = {}
+        self.voter_ids: dict[str, bytes] = {}
+        self.recipients: set[str] = set()
         self.electorate: Electorate | None = None
         self.ignores_other_polities = False
         self.base_pace = RetryTiming()
@@ -141,6 +144,8 @@ class Broadcaster:
         self.network.forget()
         self.rollbacks.forget()
         self.polities = {}
+        self.voter_ids = {}
+        self.recipients = set()
         self._attempts = set()
 
     def drive(
@@ -171,6 +176,8 @@ class Broadcaster:
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
                 return state
+            if step.send:
+                self.recipients.update(entry.node for entry in state.voters)
             try:
                 for message in step.send:
                     self.ask(message, again=step.again)
@@ -258,6 +265,7 @@ class Broadcaster:
             self.backlog.listened(received)
         if received is not None and received.reply.attempt in self._attempts:
             self.polities[received.node] = received.reply.polity
+            self.voter_ids[received.node] = received.reply.voter
         if received is None or self.rollbacks.check(received.node, received.reply):
             return received
         self.watch(Replied(received.node, received.reply, False, rolled_back=True))

@@ -38,6 +38,8 @@ def change_electorate(
 ) -> ReconfigurationOutcome:
     """Change the voters and the quorum rule to `target`, or complete the change in progress."""
     voters.start()
+    if target is not None:
+        voters.recipients.update(entry.node for entry in target.voters)
     first = reconfiguration.start(
         electorate,
         target,
@@ -51,6 +53,8 @@ def change_electorate(
     )
 
     def adjust(change: Reconfiguration) -> Reconfiguration:
+        if change.proposal.record is not None:
+            voters.recipients.update(entry.node for entry in change.proposal.record.voters)
         change = change._replace(pace=voters.pace())
         # A size of 0 must stay: it means that some voters do not support messages about several roles.
         return change._replace(message_bytes=voters.network.message_bytes) if change.message_bytes else change

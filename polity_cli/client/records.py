@@ -3,6 +3,7 @@
 A node reads the list from its ledger if its voter has one. Otherwise it queries the voters.
 """
 
+from collections.abc import Collection
 from contextlib import suppress
 
 from polity_cli.client import queries
@@ -15,6 +16,8 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.errors import LedgerError, NoQuorum, NotFounded
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import Node
+from polity_cli.transport.spares import spares_in
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
@@ -45,6 +48,18 @@ class ElectorateRecords:
         if self.current is None and self._ledger is not None:
             self.current = entered_record(self._ledger)
         return self.current
+
+    def choose_nodes(self, members: Collection[Node]) -> set[str]:
+        """Return the recipients of the current operation's messages, or none if the agent may choose.
+
+        With replaceable nodes it may not: its voter list lags during a change, and it would take a new voter
+        for a spare.
+        """
+        if self.current is None or not any(node.auto for node in members):
+            return set()
+        tagged = {node.name for node in members if node.is_live_voter}
+        listed = {entry.node for entry in self.current.voters}
+        return (tagged - spares_in(members, self.current)) | listed | self._voters.recipients
 
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
@@ -143,7 +158,8 @@ class ElectorateRecords:
         """
         if self._ledger is None or self._ledger.me().polity != NO_POLITY:
             return
-        tagged = {node.name for node in self._voters.network.members() if node.is_live_voter}
+        members = self._voters.network.members()
+        tagged = {node.name for node in members if node.is_live_voter} - spares_in(members, fetched)
         # A time limit of its own: a roll call that is cut short would miss the other polity.
         pages = queries.roll_call(
             self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset

@@ -50,6 +50,7 @@ from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.lending import RunFiles, report_end
 from polity_cli.transport.port import Node
 from polity_cli.transport.questions import WITHIN_S, Body, question
+from polity_cli.transport.spares import spares_in
 from polity_cli.voter.ledger import Ledger
 
 TENURES = 20
@@ -91,6 +92,7 @@ class Session:
         self._changes_work_locks = False
         self._network = connections.network
         self._network.serial_entries = voters.rollbacks.serial_entries
+        self._network.choose_nodes = self.records.choose_nodes
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
         if holding is not None:
@@ -134,8 +136,12 @@ class Session:
         return entered_record(self.ledger) if self.ledger else None
 
     def members(self) -> tuple[Node, ...]:
-        """The nodes that Serf knows now."""
-        return self._network.members()
+        """Return the nodes that Serf knows now. Spares are shown without the voter tag, like non-voters."""
+        members = self._network.members()
+        if not any(node.auto for node in members):
+            return members
+        spares = spares_in(members, self.records.stored())
+        return tuple(node._replace(votes=False) if node.name in spares else node for node in members)
 
     def status_of(self, nodes: Collection[str]) -> dict[str, str]:
         """Serf's status of these nodes, as far as it knows them. In a large cluster `members` costs more."""

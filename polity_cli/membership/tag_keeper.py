@@ -8,12 +8,12 @@ import re
 from collections.abc import Callable
 
 from polity_cli.client.local import node_name
-from polity_cli.errors import BadConfiguration, PolityError, SerfUnreachable
+from polity_cli.errors import PolityError, SerfUnreachable
+from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, set_tag
+from polity_cli.serf.tags import change_tags
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
-from polity_cli.transport.serf_queries import VOTER_TAG
 
 _CHECK_EVERY_S = 20.0
 """Member events normally trigger the check, but Serf drops events when it is busy."""
@@ -22,8 +22,8 @@ _CHECK_EVERY_S = 20.0
 class VoterTagKeeper:
     """Sets the voter tag of one node, and restores it whenever it is missing."""
 
-    def __init__(self, namespace: str, node: str) -> None:
-        self._namespace = namespace
+    def __init__(self, voter_tags: VoterTags, node: str) -> None:
+        self._voter_tags = voter_tags
         self._node = node
         self._wakeup = Wakeup()
 
@@ -32,19 +32,8 @@ class VoterTagKeeper:
         if node_name(serf) != self._node:
             return  # the agent is about to restart under the new name
         for member in serf.members_filtered(name=re.escape(self._node)):
-            if member.tags.get(self._namespace) == VOTER_TAG:
-                continue
-            if value := member.tags.get(self._namespace):
-                raise BadConfiguration(
-                    f"cannot mark {self._node} as a voter: it already has the tag {self._namespace}={value}",
-                    hint="remove that tag from Serf, or choose another namespace for polity",
-                )
-            if excess := excess_bytes({**member.tags, self._namespace: VOTER_TAG}):
-                raise BadConfiguration(
-                    f"cannot mark {self._node} as a voter: its Serf tags would exceed {MAX_TAG_BYTES} bytes",
-                    hint=f"shorten this node's other tags by {excess} bytes",
-                )
-            set_tag(serf, self._namespace, VOTER_TAG)
+            if changes := self._voter_tags.changes(member.tags):
+                change_tags(serf, changes)
 
     def check_soon(self) -> None:
         """Make `run` check the tag without waiting for its next regular check."""

@@ -55,6 +55,7 @@ class ReportStore:
 
     def __init__(self) -> None:
         self.wake: Callable[[], object] = lambda: None
+        self.is_leaving: Callable[[], bool] = lambda: False
         self.notify_error: Callable[[], str] = lambda: ""
         self.reloaded_at = 0.0
         self._lock = threading.Lock()
@@ -204,6 +205,8 @@ class ReportStore:
             is_stale=is_stale,
             pending_s=pending_s,
             notify_error=self.notify_error(),
+            keeps_spares=True,
+            is_leaving=self.is_leaving(),
             work=tuple(work[:MOST_WORK]),
         ).data()
 

@@ -25,8 +25,14 @@ def excess_bytes(tags: Mapping[str, str]) -> int:
 
 def set_tag(serf: SerfClient, name: str, value: str) -> None:
     """Set a tag whose size the caller has checked with `excess_bytes`. Raises SerfError."""
+    change_tags(serf, {name: value})
+
+
+def change_tags(serf: SerfClient, changes: Mapping[str, str]) -> None:
+    """Like `set_tag`, for several tags in one update. An empty value deletes the tag."""
+    values = {name: value for name, value in changes.items() if value}
     try:
-        serf.tags({name: value})
+        serf.tags(values, delete=[name for name in changes if name not in values])
     except SerfRequestError as error:
         if _STILL_SPREADING not in str(error):
             raise

@@ -22,6 +22,7 @@ from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.transport.spares import auto_tag
 from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 
 _FIRST_SETTINGS = {
@@ -101,6 +102,8 @@ def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_clust
     kept = "" if is_other_cluster else current.get(expect_tag(namespace), "")
     planned = "" if expect == 1 else str(expect or kept)  # one voter founds at once, and never by itself
     tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): planned}
+    if auto_tag(namespace) in current:  # a tags_file keeps the tag of an earlier `polity agent --vote`
+        tags[auto_tag(namespace)] = ""
     foreign = config.without(machine.node_file, machine.voter_file)
     if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
         raise BadInput(

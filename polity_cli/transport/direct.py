@@ -271,6 +271,8 @@ class DirectNetwork:
     `patience_s` is how long the agent may be silent, unless this process asks as a holder.
     `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
     are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
+    `choose_nodes` selects the recipients of a message among Serf's members. If it returns none, the agent
+    chooses them.
     """
 
     def __init__(
@@ -283,6 +285,7 @@ class DirectNetwork:
     ) -> None:
         self.own_voter = ""
         self.enrolled: set[str] = set()
+        self.choose_nodes: Callable[[Collection[Node]], set[str]] = lambda members: set()
         self.spares_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._patience_s = patience_s
@@ -352,7 +355,7 @@ class DirectNetwork:
         if under_way and self._link.is_open:
             self._repeat(message, self._addressees(message, nodes) - under_way, earlier)
             return
-        number = self._ask_agent(message, nodes)
+        number = self._ask_agent(message, nodes or sorted(self.choose_nodes(self.last_members)))
         if number is None:
             self._ask_by_serf(message, again)
             return
@@ -526,8 +529,10 @@ class DirectNetwork:
         return REPLY_BYTES if is_direct else self._by_serf.message_bytes
 
     def _voters(self) -> set[str]:
-        """Return the nodes that have the voter's tag and are alive."""
-        return {node.name for node in self.last_members if node.is_live_voter}
+        """Return the recipients that have the voter tag and are alive."""
+        tagged = {node.name for node in self.last_members if node.is_live_voter}
+        chosen = self.choose_nodes(self.last_members)
+        return tagged & chosen if chosen else tagged
 
     def announce(self, news: Announce) -> None:
         """Announce a decision, through the agent if possible, so that this process does not wait for Serf."""

@@ -14,6 +14,8 @@ GOSSIP_TICK_S = 0.2
 """Serf sends its messages this often, so each round trip by Serf takes up to this long."""
 ANSWER_S = 2.0
 """A short timeout for non-essential queries. It allows for one hook reply and one lost query."""
+LEAVING = "leaving"
+"""The value of `Node.auto` after `polity leave`."""
 
 
 class Received(NamedTuple):
@@ -28,7 +30,8 @@ class Node(NamedTuple):
 
     `status` is a word of `MemberStatus`. `votes` is True if the node has the voters' tag.
     `address` is the node's gossip address, or empty if unknown. `expects` is the number of voters that
-    `polity init` on that node has planned for the founding, or 0.
+    `polity init` on that node has planned for the founding, or 0. `auto` is the value of the tag that marks a
+    replaceable node (`spares.py`), and is empty for any other node.
     """
 
     name: str
@@ -36,6 +39,12 @@ class Node(NamedTuple):
     votes: bool
     address: str = ""
     expects: int = 0
+    auto: str = ""
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether `polity leave` has been run on the node."""
+        return self.auto == LEAVING
 
     @property
     def is_live_voter(self) -> bool:

@@ -17,6 +17,7 @@ from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
+from polity_cli.transport.spares import auto_tag
 from polity_cli.wire import codec
 
 VOTER_TAG = "voter"
@@ -198,6 +199,7 @@ class SerfNetwork:
                 member.tags.get(self._namespace) == VOTER_TAG,
                 f"{member.addr}:{member.port}",
                 _count(member.tags.get(expect_tag(self._namespace), "")),
+                member.tags.get(auto_tag(self._namespace), ""),
             )
             for member in self._serf.members()
         )

@@ -260,6 +260,10 @@ class NodeReport(NamedTuple):
     """A `ShutdownStage`."""
     reloaded_at: float = 0.0
     """When the agent began its latest successful reload; 0 if it has had none."""
+    keeps_spares: bool = False
+    """Whether the agent knows about spares. An older one adds every tagged node to the voter list."""
+    is_leaving: bool = False
+    """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
 
     @property
     def disk_fault(self) -> str:

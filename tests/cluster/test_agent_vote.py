@@ -70,7 +70,7 @@ def test_an_agent_that_cannot_vote_exits_and_leaves_no_tag(cluster):
     (node,) = cluster(1, voters="none", serf_config={"tags": {"long": "x" * 495}}).nodes
     done = node.polity("agent", "--vote")
     assert done.returncode == UNFIT
-    assert "shorten this node's other tags by 6 bytes" in done.stderr
+    assert "shorten this node's other tags by 22 bytes" in done.stderr
     assert "already has the tag long=x" in node.polity("agent", "--vote", "--namespace", "long").stderr
     with node.serf() as serf:
         serf.tags(delete=["long"])

@@ -14,6 +14,7 @@ from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, set_tag
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.spares import auto_tag
 
 T = TypeVar("T")
 
@@ -34,7 +35,7 @@ class ClusterView(NamedTuple):
     unlinked: frozenset[str]
     """The voters that run no agent, or an agent without direct connections."""
     non_voters: frozenset[str]
-    """The agents that are neither tagged as voters nor enrolled, this agent included."""
+    """The agents that are not on the voter list, and are spares or lack the voter tag. Includes this one."""
     bound: str = ""
     """The address that this node's Serf binds; empty if unknown."""
 
@@ -95,15 +96,24 @@ class Directory:
                 unlinked.add(member.name)
         if self._bound is None:
             self._bound = self._find_bound(me.port)
-        non_voters = self._non_voters({me.name, *peers} - tagged)
+        labels = {member.name: member.tags.get(auto_tag(self._namespace), "") for member in members}
+        non_voters = self._non_voters({me.name, *peers}, tagged, labels)
         return ClusterView(me.addr, peers, frozenset(unlinked), non_voters, self._bound)
 
-    def _non_voters(self, untagged: set[str]) -> frozenset[str]:
-        """Return the untagged nodes that do not vote.
+    def _non_voters(self, agents: set[str], tagged: set[str], labels: Mapping[str, str]) -> frozenset[str]:
+        """Return the agents that do not vote. `labels` has each node's `Node.auto`.
 
-        A node votes until it is removed from the voter list.
+        A node votes until it is removed from the voter list. Without a list, any tagged node may be a voter.
         """
-        return frozenset(untagged and untagged.difference(self._enrolled() or ()))
+        untagged = agents - tagged
+        replaceable = {node for node in agents if labels[node]}
+        if not untagged and not replaceable:
+            return frozenset()
+        listed = self._enrolled()
+        if listed is None:
+            # This keeps many new nodes from all connecting to each other before any message is sent.
+            return frozenset(untagged | (replaceable & {self._node}))
+        return frozenset((untagged | replaceable).difference(listed))
 
     def status_of(self, node: bytes) -> bytes:
         """Return the status and address that Serf shows for a node."""

@@ -146,6 +146,11 @@ class Reconfiguration(NamedTuple):
         return max(ask_again_s(len(self.voters)), self.pace.ask_again_s)
 
     @property
+    def proposal(self):
+        """The client reads `proposal.record`, which this version has as a field of its own."""
+        return self
+
+    @property
     def voters(self) -> tuple[Enrolled, ...]:
         return self.electorate.voters
 

@@ -1,0 +1,80 @@
+"""Decides which Serf tags `polity agent` needs in order to show whether its node may vote."""
+
+from collections.abc import Mapping
+
+from polity_cli.client.local import stored_electorate
+from polity_cli.config.settings import Settings
+from polity_cli.errors import BadConfiguration
+from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+from polity_cli.transport.port import LEAVING
+from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.spares import auto_tag, cluster_label
+from polity_cli.voter.ledger import ledger_path
+
+
+class VoterTags:
+    """Tracks the voter tag, and the tag that marks a node as replaceable (`transport/spares.py`).
+
+    `may_vote` is the agent's option --vote. `polity leave` sets the second tag to LEAVING. The agent then
+    keeps that value until it exits, even if Serf restarts.
+    """
+
+    def __init__(self, settings: Settings, node: str, *, may_vote: bool) -> None:
+        self.is_leaving = False
+        self._settings = settings
+        self._node = node
+        self._may_vote = may_vote
+        self._auto_tag = auto_tag(settings.namespace)
+        self._has_cleared_leaving = False
+        """False while LEAVING may be left over from the previous agent."""
+        self._is_permanent: bool | None = None
+        self._has_withdrawn = False
+
+    def changes(self, tags: Mapping[str, str]) -> dict[str, str]:
+        """Return the changes that the node's current tags need. An empty value deletes a tag.
+
+        Raises BadConfiguration if the tags cannot be set.
+        """
+        wanted = self._wanted(tags) if self._may_vote else {self._auto_tag: ""}
+        changes = {name: value for name, value in wanted.items() if tags.get(name, "") != value}
+        additions = {name: value for name, value in changes.items() if value}
+        if excess := excess_bytes({**tags, **additions}):
+            raise BadConfiguration(
+                f"cannot mark {self._node} as a voter: its Serf tags would exceed {MAX_TAG_BYTES} bytes",
+                hint=f"shorten this node's other tags by {excess} bytes",
+            )
+        return changes
+
+    def _wanted(self, tags: Mapping[str, str]) -> dict[str, str]:
+        namespace = self._settings.namespace
+        if (value := tags.get(namespace, "")) not in ("", VOTER_TAG):
+            raise BadConfiguration(
+                f"cannot mark {self._node} as a voter: it already has the tag {namespace}={value}",
+                hint="remove that tag from Serf, or choose another namespace for polity",
+            )
+        if tags.get(self._auto_tag) != LEAVING:
+            self._has_cleared_leaving = True
+        elif self._has_cleared_leaving:
+            self.is_leaving = True
+
+        if not value or self._auto_tag in tags:
+            self._is_permanent = None
+        elif self._is_permanent is None:
+            self._is_permanent = self._may_be_configured()
+        if self._is_permanent:
+            return {}
+
+        path = ledger_path(self._settings.state_dir, namespace, self._node)
+        electorate = stored_electorate(path, self._node)
+        if not self.is_leaving:
+            return {namespace: VOTER_TAG, self._auto_tag: cluster_label(electorate)}
+        # `polity leave` deletes the voter tag last, when new nodes no longer need it to find the cluster.
+        self._has_withdrawn |= not value and self._auto_tag in tags
+        return {namespace: "" if self._has_withdrawn else VOTER_TAG, self._auto_tag: LEAVING}
+
+    def _may_be_configured(self) -> bool:
+        """Return False only if the voter tag was certainly set at run time, as an older agent does."""
+        config = read_serf_config(self._settings.rpc_addr)
+        is_known = bool(config.command) and not config.unreadable and not config.text("tags_file")
+        return not is_known or self._settings.namespace in config.tags()

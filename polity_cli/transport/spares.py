@@ -1,0 +1,46 @@
+"""Identifies the spares: replaceable nodes that may vote, but are not on the voter list.
+
+`polity agent --vote` marks its node as replaceable with a second Serf tag. Messages are not sent to spares,
+so the cost of an election does not grow with their number.
+
+The tag's value identifies the node's cluster. Without it, the voters of a second cluster would look like
+spares and never be asked, and nothing would report that two clusters share one Serf cluster.
+"""
+
+from collections.abc import Collection
+
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.transport.port import LEAVING, Node
+
+NO_CLUSTER = "new"
+"""The tag's value until the node has a voter list."""
+
+
+def auto_tag(namespace: str) -> str:
+    """Return the name of the tag that marks a node as replaceable."""
+    return f"{namespace}-auto"
+
+
+def cluster_label(electorate: Electorate | None) -> str:
+    """Return the tag's value for a node with this voter list. It is short, because Serf limits tags."""
+    return NO_CLUSTER if electorate is None else electorate.polity.hex()[:8]
+
+
+def has_live_quorum(members: Collection[Node], electorate: Electorate) -> bool:
+    """Return whether Serf shows a quorum of the voters as alive."""
+    alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
+    return electorate.is_quorum({entry.voter for entry in electorate.voters if entry.node in alive})
+
+
+def spares_in(members: Collection[Node], electorate: Electorate | None) -> set[str]:
+    """Return the nodes that need no messages although they have the voter tag.
+
+    There are none if most of the voters are gone, because `electorate` may then be out of date, and any
+    tagged node may have become a voter.
+    """
+    labels = cluster_label(electorate), LEAVING
+    replaceable = {node.name for node in members if node.auto in labels}
+    if electorate is None or not replaceable or not has_live_quorum(members, electorate):
+        return set()
+    return replaceable - {entry.node for entry in electorate.voters}
