@@ -1,6 +1,7 @@
 """Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
+from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
@@ -14,7 +15,7 @@ from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
-from polity_cli.run.reasons import RUN_STARTS, lease_over
+from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
 from polity_cli.run.slots.slot_user import noted
@@ -33,6 +34,8 @@ class Candidacy:
         self._frontend = frontend
         self._watches: dict[str, HolderWatch] = {}
         """The lease observer for each seat name."""
+        self._found_taken: dict[str, Tenure] = {}
+        """For a lock without --wait: the tenure in which each seat was first found taken."""
         self.lost_in: Tenure | None = None
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
@@ -40,6 +43,18 @@ class Candidacy:
         if done := known_as_done(session, job):
             raise done
         deadline = Deadline(job.timeout_s)
+        if taken := self._found_taken.get(job.role):
+            # Only read the role, because an election would win it if the holder has finished.
+            outcome = session.query(job.role, deadline=deadline)
+            current = answered(job.role, outcome, session.electorate())
+            if current.term == taken.term:
+                return self._contest(session, job, lock, outcome)
+            if current.holder != session.node and not _was_abandoned(session, job, taken, current):
+                raise _was_taken(job, taken)
+        return self._request(session, job, lock, deadline)
+
+    def _request(self, session: Session, job: Job, lock: RunLock, deadline: Deadline) -> Tenure | None:
+        """Hold an election and act on its outcome. The result is that of `win`."""
         lock.write(job.role, 0)  # the term is not known yet
         try:
             outcome = self._elect(session, job, deadline)
@@ -122,6 +137,8 @@ class Candidacy:
         assert held is not None
         if job.is_skipped_in(held):
             raise slot_paused(job)
+        if not (job.wait or job.slot):
+            self._found_taken.setdefault(job.role, held)
         state = self._judge_holder(session, job, held)
         if state is LeaseVerdict.LAPSED and _may_take_over(job, held):
             return self._take_over(session, job, lock, held)
@@ -174,6 +191,31 @@ class Candidacy:
             text += f"; its command for the slot {held.slot} was interrupted"
         self._frontend.report(text, is_urgent=True)
         return won
+
+
+def _was_abandoned(session: Session, job: Job, taken: Tenure, current: Tenure) -> bool:
+    """Return whether the holder of `taken` died or never started, and no run has had the role since.
+
+    A node that reboots releases the roles of its dead runs, often before their leases have expired.
+    """
+    if current.term != taken.term + 1:
+        return False
+    log = session.tenures(job.role, current=current, limit=1, deadline=Deadline(job.query_timeout_s))
+    reason = next((entry.reason for entry in log if entry.term == current.term), "")
+    return reason.startswith(NOT_STARTED) or ending_of(reason).cause in (Cause.KILLED, Cause.LEASE_OVER)
+
+
+def _was_taken(job: Job, taken: Tenure) -> LostElection:
+    assert taken.holder is not None
+    return LostElection(
+        f"{taken.holder} held {job.role} (term {taken.term}) when this node requested it",
+        holder=taken.holder,
+        term=taken.term,
+        hint=Hint(
+            "to run the command after the holder has finished, use --wait-for",
+            for_library="to get the lock after the holder has finished, pass wait=True",
+        ),
+    )
 
 
 def _may_take_over(job: Job, held: Tenure) -> bool:

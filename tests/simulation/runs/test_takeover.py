@@ -6,6 +6,7 @@ from itertools import pairwise
 
 import pytest
 
+from polity_cli.run import candidacy
 from polity_cli.run.job import Bounds
 from tests.judges.operation import Violation
 from tests.judges.runs import Span, spans
@@ -105,3 +106,49 @@ def test_a_slot_gives_way_to_a_holder_that_renews_although_serf_shows_it_failed(
         RunPlan(4.0, "n1", slot="tuesday", takes_over=True),
     )
     assert simulate(0, schedule).environment.exit_codes["run 2 on n1"] == 3
+
+
+def cron_on_all_nodes(**options: object) -> Schedule:
+    """A lock without --wait, whose command finishes before its first renewal."""
+    runs = (RunPlan(1.0 + i / 2, node, 3.0, takes_over=True, bounds=Bounds()) for i, node in enumerate(NODES))
+    return plan_of(*(run._replace(**options) for run in runs))
+
+
+@pytest.mark.parametrize("has_agents", [False, True], ids=["hooks", "agents"])
+@pytest.mark.parametrize("seconds", [3.0, 30.0], ids=["finishes", "renews"])
+@pytest.mark.parametrize("seats", [1, 2])
+def test_a_command_that_finds_its_lock_taken_does_not_run(
+    seats: int, seconds: float, has_agents: bool
+) -> None:
+    result = simulate(0, cron_on_all_nodes(seats=seats, seconds=seconds)._replace(has_direct_way=has_agents))
+    codes = [result.environment.exit_codes[f"run {i} on {node}"] for i, node in enumerate(NODES, 1)]
+    assert codes == [0] * seats + [3] * (3 - seats)
+
+
+def test_the_injected_bug_of_treating_a_finished_holder_as_dead_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(candidacy, "_was_abandoned", lambda *_: True)
+    assert len(commands(cron_on_all_nodes())) == 3
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [[Kind.CRASH], [Kind.CRASH, Kind.RESTART], [Kind.KILL_RUNNER]],
+    ids=["power cut", "reboot", "killed"],
+)
+def test_only_one_of_two_commands_replaces_a_dead_holder(faults: list[Kind]) -> None:
+    schedule = plan_of(
+        RunPlan(1.0, "n0", 60.0, bounds=Bounds()),
+        *(RunPlan(2.0, node, takes_over=True) for node in NODES[1:]),
+        *(Incident(3.0 + 5 * i, "n0", fault) for i, fault in enumerate(faults)),
+    )
+    assert len(commands(schedule._replace(has_direct_way=True))) == 2
+
+
+def test_an_unused_slot_runs_after_the_previous_one_has_finished() -> None:
+    schedule = plan_of(
+        RunPlan(1.0, "n0", 3.0, slot="monday", bounds=Bounds()),
+        RunPlan(2.0, "n1", slot="tuesday", takes_over=True),
+    )
+    assert [span.slot for span in commands(schedule)] == ["monday", "tuesday"]
