@@ -5,6 +5,7 @@ therefore acquired and released in separate threads, and the caller only waits f
 """
 
 import asyncio
+import contextvars
 import logging
 import os
 import sys
@@ -12,9 +13,10 @@ import threading
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Self
+from typing import Self, TypeVar
 
 from polity_cli.client.client import Client
 from polity_cli.client.library_words import library_words
@@ -47,6 +49,8 @@ from polity_cli.system.threads import start_thread_atomically
 from polity_cli.system.timers import KillTimer
 from polity_cli.wire.report import Phase
 
+T = TypeVar("T")
+
 OVERTIME_S = 1.0
 """How long after the limit of its wait a hold may take to finish an attempt, and to leave the queue."""
 HOOKS_OVERTIME_S = 10.0
@@ -71,7 +75,7 @@ class Hold:
     is already propagating.
 
     Cancellation does not stop `asyncio.to_thread` or tasks that the block started, so they can overlap with
-    the next holder. To work in a thread, use a plain `with` block in that thread.
+    the next holder. Use `to_thread` and `asyncio.TaskGroup` instead.
 
     If the process freezes, another node takes over when the lease expires. On the same node, only another
     hold can take over, not `polity run`, and only if the frozen hold had recorded its first lease.
@@ -153,6 +157,17 @@ class Hold:
     def on_loss(self, callback: Callable[[], object]) -> None:
         """Call `callback` once in a background thread when the role is lost, or now if it already is."""
         self._validity.on_loss(callback)
+
+    async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
+        """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
+        call = partial(contextvars.copy_context().run, function, *args, **kwargs)
+        thread = asyncio.get_running_loop().run_in_executor(None, call)
+        try:
+            return await asyncio.shield(thread)
+        finally:
+            while not thread.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([thread])
 
     def acquire(self) -> Self:
         """Wait for the role and return this hold. Use this where a `with` block is not possible.

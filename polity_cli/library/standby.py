@@ -91,14 +91,7 @@ class Held:
 
     async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
-        call = partial(contextvars.copy_context().run, function, *args, **kwargs)
-        thread = asyncio.get_running_loop().run_in_executor(None, call)
-        try:
-            return await asyncio.shield(thread)
-        finally:
-            while not thread.done():
-                with suppress(asyncio.CancelledError):
-                    await asyncio.wait([thread])
+        return await self._hold.to_thread(function, *args, **kwargs)
 
     def _lose(self) -> None:
         def tell() -> None:

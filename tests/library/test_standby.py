@@ -14,7 +14,7 @@ from queue import SimpleQueue
 
 import pytest
 
-from polity_cli import ElectionAborted, Polity, RoleLost
+from polity_cli import ElectionAborted, Held, Hold, Polity, RoleLost
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.library import standby as standby_module
@@ -526,3 +526,25 @@ def test_a_standby_that_starts_while_serf_is_down_says_so_and_works_later(nodes,
         logged(caplog, nodes["n1"].rpc_addr, logging.WARNING)
         nodes.heal()
         standing.started()
+
+
+def test_a_cancelled_hold_keeps_its_role_until_its_thread_has_finished(polities, role):
+    holders = []
+
+    def blocking(task):
+        task.get_loop().call_soon_threadsafe(task.cancel)
+        time.sleep(0.1)
+        holders.append(polities[1].query_role(role))
+
+    async def main():
+        async with polities[0].hold(role) as held:
+            assert await held.to_thread(int, "ff", base=16) == 255
+            await held.to_thread(blocking, asyncio.current_task())
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+    assert holders == ["n1"]
+
+
+def test_a_hold_has_every_method_that_the_guide_describes_for_held():
+    assert {name for name in dir(Held) if not name.startswith("_")} <= set(dir(Hold))
