@@ -69,24 +69,30 @@ def test_the_asyncio_service_stops_before_its_successor_starts(nodes, log, start
 
 _TASKS = """
 import os
-from celery import Celery, signals
+from celery import Celery, beat, signals
+
+class StoredSchedule(beat.Scheduler):
+    def setup_schedule(self):
+        self.merge_inplace({"report": {"task": "report", "schedule": 0.1}})
 
 app = Celery(broker="memory://")
-app.on_after_finalize.connect(lambda **_: app.add_periodic_task(0.1, app.signature("report")), weak=False)
-signals.after_task_publish.connect(lambda **_: os.write(1, b"sent by %d\\n" % os.getpid()), weak=False)
+app.conf.beat_scheduler = "tasks:StoredSchedule"
+line = f"sent by {os.environ['POLITY_NODE']}\\n".encode()
+signals.after_task_publish.connect(lambda **_: os.write(1, line), weak=False)
 """
 
 
 @pytest.mark.slow
-def test_one_celery_beat_sends_tasks_through_a_transfer_a_stop_and_a_kill(nodes, log, start, tmp_path):
+def test_one_celery_beat_sends_tasks_through_a_transfer_and_a_kill(nodes, log, start, tmp_path):
     demand(None if find_spec("celery") else "there is no Celery here; `scripts/setup --all` installs it")
     (tmp_path / "tasks.py").write_text(_TASKS)
-    beats = start(str(SAMPLES / "celery_beat.py"))
-    names = {str(process.pid): name for name, process in beats.items()}
+    page = (SAMPLES.parent / "reference" / "samples.md").read_text()
+    ((options, celery),) = re.findall(r"^polity (run .* --) (celery .*)$", page, re.MULTILINE)
+    beats = start("-m", "polity_cli", *options.split(), sys.executable, "-m", *celery.split())
 
     def senders(count):
         def found():
-            return [names[pid] for pid, _ in groupby(re.findall(r"sent by (\d+)", log.read_text()))]
+            return [node for node, _ in groupby(re.findall(r"sent by (\w+)", log.read_text()))]
 
         wait_for(lambda: len(found()) >= count, _LIMIT_S, f"sender number {count}")
         return found()
@@ -96,9 +102,8 @@ def test_one_celery_beat_sends_tasks_through_a_transfer_a_stop_and_a_kill(nodes,
     second = min(beats.keys() - {first})
     assert nodes["n1"].polity("transfer", "beat", "--to", second).returncode == 0
     assert senders(2) == [first, second]
-    beats[second].terminate()
-    assert beats[second].wait(_LIMIT_S) == 0
-    _, _, third = senders(3)
-    beats[third].kill()
-    assert senders(4) == [first, second, third, *(beats.keys() - {second, third})]
+    assert beats[first].wait(_LIMIT_S) == 122
+    beats[second].kill()
+    (third,) = beats.keys() - {first, second}
+    assert senders(3) == [first, second, third]
     assert "Traceback" not in log.read_text()
