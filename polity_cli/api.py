@@ -47,6 +47,7 @@ from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run.job import Bounds, Job
+from polity_cli.run.user_reasons import user_reason
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.work import Work
@@ -274,7 +275,7 @@ class Polity:
             (),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
             slot and check_slot(slot),
-            reason=reason,
+            reason=user_reason(reason),
             wait=bool(wait),
             wait_for_s=inf if isinstance(wait, bool) or not wait else wait,
             takes_over=take_over,
@@ -386,7 +387,7 @@ class Polity:
             retry=wait,
             quorum_func=self.quorum_func,
             slot=slot,
-            reason=reason,
+            reason=user_reason(reason),
             take_over=take_over,
         )
         return self._start(Purpose.ELECT, elect, role, timeout_s)
@@ -413,7 +414,7 @@ class Polity:
         """
 
         def recall(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            operation = partial(session.recall, holder=holder, term=term, reason=reason)
+            operation = partial(session.recall, holder=holder, term=term, reason=user_reason(reason))
             return unless_pinned(session, operation)(name, deadline=deadline, retry=wait)
 
         return self._start(Purpose.RECALL, recall, role, timeout_s)
@@ -455,7 +456,7 @@ class Polity:
             to,
             holder,
             term,
-            reason,
+            user_reason(reason),
             force,
             wait_for_jobs,
             until_up,
@@ -491,7 +492,7 @@ class Polity:
             A future that raises `GuardFailed` if the role is held, `Pinned` if it is pinned, and
             `RoleUnfilled` if it does not exist.
         """
-        forget = partial(self._backend.forget, retry=wait, reason=reason)
+        forget = partial(self._backend.forget, retry=wait, reason=user_reason(reason))
         return self._start(Purpose.FORGET, forget, role, timeout_s)
 
     def query_log(
@@ -579,7 +580,7 @@ class Polity:
         Raises:
             StillWorking: The drain did not finish in time.
         """
-        work = Drain(node, reason, force=force)
+        work = Drain(node, user_reason(reason), force=force)
         if keep is not None:
             work.kept = keep.role, keep.term
         work.run(self._patience(timeout_s))
@@ -591,7 +592,7 @@ class Polity:
     ) -> bool:
         """Let `node`, by default this node, take roles again. Returns whether it was drained."""
         with self._session() as session:
-            return undrain(session, node, reason, Deadline(timeout_s))[1]
+            return undrain(session, node, user_reason(reason), Deadline(timeout_s))[1]
 
     def pause(
         self, role: str, *, reason: str = "", force: bool = False, timeout_s: float = TIMEOUT_S
@@ -610,7 +611,7 @@ class Polity:
             RoleUnfilled: The role has never been held.
             StillWorking: The service or job did not stop in time.
         """
-        work = Pause(role, 1, reason, force=force)
+        work = Pause(role, 1, user_reason(reason), force=force)
         work.run(self._patience(timeout_s))
         self._warn(work.warnings)
 
@@ -621,7 +622,7 @@ class Polity:
             Pinned: The role was pinned during the pause.
         """
         with self._session() as session:
-            return resume(session, role, reason, Deadline(timeout_s))[1]
+            return resume(session, role, user_reason(reason), Deadline(timeout_s))[1]
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for text in filter(None, warnings):

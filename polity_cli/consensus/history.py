@@ -24,6 +24,8 @@ UNHEALTHY = "unhealthy: "
 """The start of the reason of a run whose command has failed its health checks."""
 HOLDER_GONE = "the holder was gone"
 """The start of the reason with which the failover takes or recalls a role."""
+ELECTED_BY_AGENT = "succession"
+"""The reason with which the failover fills a vacant role."""
 _RECOVERED_S = 3600
 """A service that was not unhealthy for so long has recovered. Even slow checks fail sooner."""
 

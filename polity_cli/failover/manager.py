@@ -27,7 +27,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck, cause_of
-from polity_cli.consensus.history import HOLDER_GONE
+from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -59,7 +59,6 @@ _SYNC_S = 30.0
 """A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
 _USE_S = 5.0
 """How often to check whether a held role has become a job or a service. No event announces that."""
-_ELECTED = "succession"
 
 
 class _KnownUse(NamedTuple):
@@ -216,7 +215,7 @@ class FailoverManager:
         with suppress(NoQuorum):
             log = session.tenures(name, current=tenure, limit=1, deadline=deadline)
             if any(
-                entry.term == tenure.term and entry.reason.startswith((_ELECTED, HOLDER_GONE))
+                entry.term == tenure.term and entry.reason.startswith((ELECTED_BY_AGENT, HOLDER_GONE))
                 for entry in log
             ):
                 outcome = session.recall(
@@ -322,7 +321,7 @@ class FailoverManager:
                 return
             if action is Action.ELECT:
                 purpose = Purpose.ELECT
-                outcome = session.elect(role, deadline=_deadline(session), reason=_ELECTED)
+                outcome = session.elect(role, deadline=_deadline(session), reason=ELECTED_BY_AGENT)
             else:
                 purpose = Purpose.TRANSFER if policy.candidate else Purpose.RECALL
                 outcome = self._replace_holder(session, policy, view.tenure)

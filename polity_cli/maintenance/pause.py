@@ -122,7 +122,8 @@ class Pause:
         has_slot = held.slot != held.after_slot
         if is_held_by_run(session, seat, held, soon()) and (has_slot or not self._is_service(session)):
             if self._lapses.has_lapsed(session, seat, held, soon()):
-                reason = reason or reasons.lease_over(held.holder)
+                # The cause decides whether the job is retried, so the comment must not replace it.
+                reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:
                 slot = f" for the slot {held.slot}" if has_slot else ""
                 return Obstacle(

@@ -10,7 +10,7 @@ import signal
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.consensus.history import HOLDER_GONE, UNHEALTHY, HistoryEntry
+from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE, UNHEALTHY, HistoryEntry
 from polity_cli.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
@@ -215,6 +215,31 @@ _PATTERNS = {
     Cause.WATCHDOG_KILLED: f"{WATCHDOG_KILLED}.*",
     Cause.DRAINED: f"{DRAINED}.*",
 }
+
+RESERVED_PREFIXES = (
+    "the command ended with ",
+    "stopped by SIG",
+    "the lease of ",
+    BY_PERSON,
+    CHANGED,
+    CLOSED,
+    DETACHED,
+    DRAINED,
+    ELECTED_BY_AGENT,
+    FORMER_RUN_STARTS,
+    HOLDER_GONE,
+    KILLED,
+    LEFT_HELD,
+    LOCK_LOST,
+    NOT_STARTED,
+    REMOVED,
+    RUN_STARTS,
+    SHUTDOWN,
+    UNCONFIRMED,
+    UNHEALTHY,
+    WATCHDOG_KILLED,
+)
+"""The start of each text that any version recognises in a role's log. `user_reasons.py` quotes them."""
 
 
 def ending_of(reason: str) -> Ending:

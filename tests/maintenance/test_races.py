@@ -15,9 +15,11 @@ from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
 from polity_cli.maintenance import patience, transfer_target
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.patience import RetryLoop, soon
+from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
+from polity_cli.run.reasons import ending_of
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 
@@ -100,3 +102,17 @@ def test_a_repeated_forget_frees_the_name(cluster):
     n1.forget("db")
     uses.forget(n1, "db", deadline=soon(), retry=False, reason="")
     assert uses.read(n1, "db", soon()) is None
+
+
+@pytest.mark.parametrize("reason", ["", "the NAS is being replaced"])
+def test_a_pause_records_that_a_job_has_died_whatever_its_reason(cluster, reason):
+    n1 = cluster.session("n1")
+    n1.elect("backup", leased=True, slot="1")
+    n1.renew("backup", 1, 2, deadline=soon())
+    cluster.sleep(5)
+    Pause("backup", 1, reason, force=False).run(
+        RetryLoop(cluster.client("n2").session, Deadline(60), Stop(), print)
+    )
+    stored = n1.tenures("backup")[0].reason
+    assert ending_of(stored).calls_for_retry
+    assert stored.endswith(reason)

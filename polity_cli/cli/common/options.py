@@ -168,12 +168,16 @@ def seconds_option(name: str, default: float, text: str) -> Callable[[Function],
     )
 
 
-def _usable_reason(_: click.Context, __: click.Parameter, value: str) -> str:
-    """Shorten a reason that is too long or has several lines, and print a note."""
+def _usable_reason(context: click.Context, _: click.Parameter, value: str) -> str:
+    """Return the reason to store, and print a note if it was too long or had several lines."""
     usable = usable_reason(value)
     if usable != value:
         say(f"polity: the reason is shortened to one line of 100 bytes: {usable}")
-    return usable
+    if not usable or context.params.get("released"):  # `resign --released` carries a cause from polity itself
+        return usable
+    from polity_cli.run.user_reasons import user_reason  # noqa: PLC0415 - most elections have no reason
+
+    return user_reason(usable)
 
 
 reason_option = click.option(

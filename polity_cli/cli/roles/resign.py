@@ -31,6 +31,7 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 @click.option(
     "--released",
     is_flag=True,
+    is_eager=True,  # --reason depends on it
     hidden=True,  # for the watchdog of `polity run`, which knows that the role's command has exited
 )
 @max_option

@@ -1,0 +1,77 @@
+"""A user's comment is never parsed as one of polity's causes."""
+
+import click
+import pytest
+
+from polity_cli.cli.group import cli
+from polity_cli.consensus.tenure import MAX_REASON_BYTES
+from polity_cli.run import reasons
+from polity_cli.run.job import Job
+from polity_cli.run.reasons import Cause, ending_of
+from polity_cli.run.slots.slot_user import noted, split_note
+from polity_cli.run.user_reasons import user_reason
+from polity_cli.testing import FakeCluster
+
+COMMENT = "unhealthy: bad input data"
+CAUSES = [
+    *(text for text in vars(reasons).values() if isinstance(text, str)),
+    reasons.ended_with(0),
+    reasons.timed_out(60),
+    reasons.stopped(15, 143),
+    reasons.lease_over("n1"),
+    f"{reasons.HOLDER_GONE} for 5 s",
+]
+
+
+def test_no_cause_can_be_imitated():
+    assert {ending_of(text).cause for text in CAUSES} == set(Cause)
+    job = Job("backup", ("true",), slot="1")
+    for cause in [*CAUSES, "the lease of the office"]:
+        for text in (cause, f"\n {cause}", f"{cause} {'ä' * 30}", f"{cause} {'x' * 200}"):
+            stored = user_reason(text)
+            assert ending_of(stored).cause is ending_of(noted(job, stored)).cause is Cause.OTHER, text
+            assert len(stored.encode()) <= MAX_REASON_BYTES
+            assert user_reason(stored) == stored
+
+
+def test_the_note_of_a_job_cannot_be_imitated():
+    assert split_note(user_reason("test [command 5f1c]"))[1] is None
+
+
+@pytest.mark.parametrize("text", ["", "rolling-reboot", "db1 is unhealthy: no disk", "stopped by Ann"])
+def test_other_text_is_stored_unchanged(text):
+    assert user_reason(text) == text
+
+
+def parsed_reason(name, *words):
+    command = cli.get_command(click.Context(cli), name)
+    return command.make_context(name, list(words)).params["reason"]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *([name, "web"] for name in ("elect", "recall", "resign", "forget", "pause", "resume", "drain")),
+        ["transfer", "web", "--to", "n2"],
+        ["run", "web", "--", "true"],
+    ],
+    ids=" ".join,
+)
+def test_commands_quote_the_comment(words):
+    assert parsed_reason(words[0], "--reason", COMMENT, *words[1:]) == f'"{COMMENT}"'
+
+
+def test_the_watchdog_still_records_its_cause():
+    assert parsed_reason("resign", "web", "--reason", reasons.KILLED, "--released") == reasons.KILLED
+
+
+def test_the_library_quotes_the_comment():
+    cluster = FakeCluster()
+    with cluster.connect("n1") as polity, cluster.connect("n2"):
+        polity.run_election("web", reason=COMMENT).result()
+        polity.run_transfer("web", "n2", reason=COMMENT).result()
+        polity.run_recall_election("web", reason=COMMENT).result()
+        polity.pause("web", reason=COMMENT)
+        polity.resume("web", reason=COMMENT)
+        with polity.hold("web", reason=COMMENT):
+            assert [entry.reason for entry in polity.query_log("web")] == [f'"{COMMENT}"'] * 6
