@@ -57,7 +57,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
-from polity_cli.view.reader import read_queue_view
+from polity_cli.view.queues import read_queue_view
 from polity_cli.view.standbys import waiting
 from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 
@@ -534,8 +534,7 @@ class Polity:
     def waiters(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> list[str]:
         """Return the live nodes that are waiting for `role`, each once, starting with the next holder.
 
-        The answer comes from one voter, so it can be slightly out of date, or by minutes if a waiting process
-        was killed.
+        A waiting process that was killed can stay in the list for up to 90 seconds.
         """
         deadline = Deadline(timeout_s)
         with self._session() as session:

@@ -29,7 +29,7 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     own = VACANT if is_first else session.tenure_of(name, deadline=deadline)
     if uses.is_in_force(own):
         return
-    others = {} if is_first else _in_force(session, role, deadline)
+    others = {} if is_first else active_records(session, role, deadline)
     lock_stem = f"{uses.stem_of(role)}{Kind.LOCK}"
     if use.kind is Kind.LOCK and any(not other.startswith(lock_stem) for other in others):
         return
@@ -44,7 +44,7 @@ def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool 
     """
     if trust_ledger and not _may_have_record(session, role, deadline):
         return None
-    records = _in_force(session, role, deadline)
+    records = active_records(session, role, deadline)
     return uses.uses_in({role: VACANT, **records}).get(role)
 
 
@@ -61,7 +61,9 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
     if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
         with suppress(PolityError):  # the record of a forgotten role is ignored anyway
             role = session.name_of(role, deadline=deadline)
-            if _may_have_record(session, role, deadline) and (records := _in_force(session, role, deadline)):
+            if _may_have_record(session, role, deadline) and (
+                records := active_records(session, role, deadline)
+            ):
                 clear_role(session, role)
                 _toggle(session, records, deadline)
     return outcome
@@ -69,7 +71,7 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
 
 def retire(session: Session, role: str, deadline: Deadline) -> None:
     """Retire only the record, so that the role no longer counts as a service or job. Raises PolityError."""
-    _toggle(session, _in_force(session, role, deadline), deadline)
+    _toggle(session, active_records(session, role, deadline), deadline)
 
 
 def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline) -> None:
@@ -88,7 +90,8 @@ def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
     return any(name.startswith(stem) for name in session.ledger.roles(stem, limit=1))
 
 
-def _in_force(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
+def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
+    """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
     stem = uses.stem_of(role)
     electorate = session.electorate(deadline=deadline)
     listed = queries.list_holders(

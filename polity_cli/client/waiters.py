@@ -1,4 +1,4 @@
-"""Reads the queue of standbys for a role. The queue is advisory, so one voter's reply is usually enough."""
+"""Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -44,8 +44,10 @@ def excerpt_of(
     return None
 
 
-def places_by_voter(session: Session, role: str, deadline: Deadline) -> Iterator[tuple[Place, ...]]:
-    """Ask all voters for the queue of a role, and yield the places that each knows. Raises SerfError."""
+def places_by_voter(
+    session: Session, role: str, deadline: Deadline
+) -> Iterator[tuple[bytes, tuple[Place, ...]]]:
+    """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
     electorate = session.electorate(deadline=deadline)
     session.connections.network.own_voter = ""  # or the question would go to that voter alone
     session.voters.start()
@@ -53,7 +55,7 @@ def places_by_voter(session: Session, role: str, deadline: Deadline) -> Iterator
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, 1)):
         if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
-            yield reply.queue.places
+            yield reply.voter, reply.queue.places
             silent.discard(reply.voter)
             if not silent:
                 return
@@ -74,6 +76,7 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     own = next((entry.voter for entry in electorate.voters if entry.node == node), None)
     if own is None:
         return None
+    session.connections.network.own_voter = ""  # or the question would go to that voter alone
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
     answered = set()

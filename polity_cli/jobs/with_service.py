@@ -24,6 +24,7 @@ from polity_cli.units import job_lock
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.mounts import point_of
 from polity_cli.units.tie import ManagedService
+from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Phase
 
 _POLL_S = 0.5
@@ -48,7 +49,7 @@ class OwnService:
         self._role = session.name_of(self._role, deadline=Deadline(QUERY_TIMEOUT_S))
         report = self._report_here(session)
         phases = _phases_in(report)
-        if Phase.UP in phases:
+        if _is_up(session.node, report):
             self._restarts = _restarts_in(report)
             return
         why = f"{self._role} is not up on {session.node}"
@@ -139,7 +140,11 @@ class OwnService:
 
     def _nodes_where_up(self, session: Session) -> list[str]:
         reports = read_reports(session, roles=[self._role], fresh_s=None)
-        return [node for node, report in reports.items() if Phase.UP in _phases_in(report)]
+        return [node for node, report in reports.items() if _is_up(node, report)]
+
+
+def _is_up(node: str, report: NodeReport) -> bool:
+    return any(progress_of_report(node, work).is_up for work in report.work if work.kind == Kind.SERVICE)
 
 
 def _restarts_in(report: NodeReport) -> int:

@@ -85,7 +85,7 @@ class Drain:
         evacuation = Evacuation(orders, checks, services, self._lapses)
         patience.until(evacuation.step)
         self.moved = evacuation.moved
-        self.doubts = [*evacuation.warnings, *services.doubts]
+        self.doubts = list(dict.fromkeys([*checks.warnings, *evacuation.warnings, *services.doubts]))
 
         if services.failure is not None:
             roll_back(patience, self.node, admission.own_term, services.failure)

@@ -8,12 +8,11 @@ can skip a standby that has just failed.
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, roles_in
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.uses import Kind, RoleUse, uses_in
+from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
@@ -23,7 +22,7 @@ from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
-from polity_cli.maintenance.refusals import warning
+from polity_cli.maintenance.refusals import enforce
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
@@ -130,11 +129,11 @@ class Evacuation:
         self, session: Session, held: Mapping[str, Tenure], tenures: Mapping[str, Tenure]
     ) -> Obstacle | None:
         """Move the first role that may move. If there is none, return what they all wait for."""
-        uses = uses_in(tenures)
+        view = View(tenures)
         waits = []
         elected = []
         for role, tenure in held.items():
-            kind = _kind_of(role, uses)
+            kind = view.kind_of(role)
             if not (self._orders.force or _is_of_run(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
                     waits.append(f"{role} is still running")
@@ -174,23 +173,21 @@ class Evacuation:
         reason = reasons.drained(self._orders.reason)
         if self._orders.force:
             if kind is Kind.SERVICE:
-                self._warn(self._ruling(read_view(session, [role], registers=tenures), role))
+                view = read_view(session, [role], registers=tenures)
+                if wait := enforce(session, view, role, self._ruling(view, role), self.warnings):
+                    return _why_waiting(wait)
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
             return f"is still running for the slot {tenure.slot}"
         if kind is Kind.JOB:
             return "is still running"
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
-        result = self._ruling(view, role)
-        for objection in result.waits:
-            if objection.concern is Concern.JOB_RUNNING:
-                return f"is needed by the job {objection.detail}"
-            return f"cannot move, because {objection.text}"
+        if wait := enforce(session, view, role, self._ruling(view, role), self.warnings):
+            return _why_waiting(wait)
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
         if not confirmation.is_one_ready(session, view):
             return confirmation.obstacle
         del self._confirmations[role]
-        self._warn(result)
         if kind is Kind.SERVICE:
             arrival = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
             self._services.arrivals[role] = arrival
@@ -208,11 +205,6 @@ class Evacuation:
             own_job, _ = self._orders.kept
             return objection.detail != own_job  # A drain that a job has started cannot wait for that job.
         return True
-
-    def _warn(self, result: Ruling) -> None:
-        for text in map(warning, result.warnings):
-            if text not in self.warnings:
-                self.warnings.append(text)
 
     def _recall(
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
@@ -233,14 +225,12 @@ def check_none_elected(
     session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
 ) -> None:
     """Raise StillWorking if a node without a mark holds roles that no drain would move."""
-    uses = uses_in(tenures)
+    view = View(tenures)
     elected = []
     for role, tenure in roles_in(tenures).items():
         if tenure.holder != node or (role, tenure.term) == kept:
             continue
-        if not (
-            _is_of_run(session, role, tenure, _kind_of(role, uses)) or _has_command(session, role, tenure)
-        ):
+        if not (_is_of_run(session, role, tenure, view.kind_of(role)) or _has_command(session, role, tenure)):
             elected.append(role)
     if elected:
         raise StillWorking(
@@ -250,9 +240,11 @@ def check_none_elected(
         )
 
 
-def _kind_of(seat: str, uses: Mapping[str, RoleUse]) -> Kind | None:
-    use = uses.get(seat) or uses.get(split_seat(seat)[0])
-    return use.kind if use else None
+def _why_waiting(objection: Objection) -> str:
+    """Describe an objection as the end of a sentence about the role."""
+    if objection.concern is Concern.JOB_RUNNING:
+        return f"is needed by the job {objection.detail}"
+    return f"cannot move, because {objection.text}"
 
 
 def _is_of_run(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:

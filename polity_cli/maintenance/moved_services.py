@@ -20,7 +20,9 @@ from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.view.reader import Depth, read_queue_view, read_view
+from polity_cli.view.queues import read_queue_view
+from polity_cli.view.reader import Depth, read_view
+from polity_cli.view.standbys import waiting
 
 _SETTLED_S = 300
 """A start that fails its health checks ends sooner, so a longer term was no failed start."""
@@ -159,7 +161,7 @@ class MovedServices:
             return True
         if ending_of(end.reason).cause is Cause.ENDED:
             return False  # Its command has finished successfully.
-        queued = read_queue_view(session, seat, Deadline(ANSWER_S)).places(seat)
+        queued = waiting(read_queue_view(session, seat, Deadline(ANSWER_S)), seat)
         if {*queued, *(entry.holder for entry in since_end)} - {None, self._node}:
             return True
         self._without_standby.append(seat)

@@ -9,18 +9,19 @@ from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, roles_in
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.uses import Kind
 from polity_cli.errors import StillWorking
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.patience import Obstacle, soon
-from polity_cli.maintenance.refusals import refusal
+from polity_cli.maintenance.refusals import enforce, refusal
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
-from polity_cli.view.objections import Concern, objections
+from polity_cli.view.objections import Concern, objections, pin_objections
 from polity_cli.view.policy import Operation, ruling
 from polity_cli.view.progress import ProgressState, progress_of_report
 from polity_cli.view.reader import read_view
+from polity_cli.view.standbys import may_start_later
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
 
@@ -41,11 +42,11 @@ def check_dispensable(session: Session, node: str, state: str, more_hint: str = 
 
 
 def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure]) -> None:
-    """Raise Pinned if a seat is pinned to `node`."""
+    """Raise Pinned if a seat is pinned to `node`. This needs no reports, so every poll can afford it."""
     view = View(tenures)
     for seat in roles_in(tenures):
         if view.lock(seat).holder == node:
-            for objection in ruling(Operation.DRAIN, objections(view, seat)).refusals:
+            for objection in ruling(Operation.DRAIN, pin_objections(view, seat)).refusals:
                 raise refusal(session, view, seat, objection)
 
 
@@ -53,6 +54,7 @@ class NodeChecks:
     """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
 
     def __init__(self, node: str, lapses: DeadRunDetector) -> None:
+        self.warnings: list[str] = []
         self._node = node
         self._lapses = lapses
         self._stood_by: dict[str, Deadline] = {}
@@ -67,7 +69,7 @@ class NodeChecks:
         view = read_view(session, registers=tenures)
         return (
             self._needed_as_standby(session, view)
-            or self._needed_for_mirror(view, NOT_DRAINED)
+            or self._apply_policy(session, view, NOT_DRAINED)
             or self._service_not_up_elsewhere(view)
         )
 
@@ -78,7 +80,7 @@ class NodeChecks:
             return obstacle
         # A mirror may have become degraded during the drain.
         view = read_view(session, [], target=self._node, registers=tenures)
-        return self._needed_for_mirror(view, MUST_STAY_UP)
+        return self._apply_policy(session, view, MUST_STAY_UP)
 
     def _needed_for_quorum(
         self, session: Session, tenures: Mapping[str, Tenure], state: str
@@ -112,7 +114,7 @@ class NodeChecks:
         if self._node not in view.alive:
             return None
         for role, use in view.uses.items():
-            if use.kind is not Kind.SERVICE or view.tenure(role).is_paused:
+            if not view.is_service(role) or view.tenure(role).is_paused:
                 continue
             if self._node in view.places(role):
                 self._stood_by[role] = Deadline(REJOIN_S)
@@ -148,21 +150,29 @@ class NodeChecks:
             return False
         return not self._lapses.has_lapsed(session, seat, tenure, soon())
 
-    def _needed_for_mirror(self, view: View, state: str) -> Obstacle | None:
-        """Object while the node has the only up-to-date copy of a disk, which even a standby may have."""
+    def _apply_policy(self, session: Session, view: View, state: str) -> Obstacle | None:
+        """Enforce the objections about this node. Even a standby can have the only up-to-date replica."""
         for work in view.reports.get(self._node, NodeReport()).work:
-            for objection in ruling(Operation.DRAIN, objections(view, work.role)).waits:
-                if objection.concern is Concern.ONLY_COPY and objection.node == self._node:
-                    return Obstacle(
-                        f"{self._node} {state}: it has the only up-to-date copy of the disk of {work.role}",
-                        hint="wait until the other replica is in sync; `polity status` shows the progress",
-                    )
+            seat = work.seat or work.role
+            found = [objection for objection in objections(view, seat) if objection.node == self._node]
+            result = ruling(Operation.DRAIN, found)
+            # The evacuation waits for a job, because only the drain mark keeps the next one from starting.
+            waits = [objection for objection in result.waits if objection.concern is not Concern.JOB_RUNNING]
+            wait = enforce(session, view, seat, result._replace(waits=waits), self.warnings)
+            if wait is None:
+                continue
+            if wait.concern is Concern.ONLY_COPY:
+                return Obstacle(
+                    f"{self._node} {state}: it has the only up-to-date copy of the disk of {work.role}",
+                    hint="wait until the other replica is in sync; `polity status` shows the progress",
+                )
+            return Obstacle(f"{self._node} {state}: {wait.text}", hint=WAIT_LONGER)
         return None
 
     def _service_not_up_elsewhere(self, view: View) -> Obstacle | None:
         """Object while a service is not up on its holder: this node may be the only one that can start it."""
         own_report = view.reports.get(self._node, NodeReport())
-        fit_here = {work.role: work for work in own_report.work if _has_no_flaw(work)}
+        fit_here = {work.role: work for work in own_report.work if may_start_later(work)}
         for node, report in view.reports.items():
             for work in report.work:
                 if node == self._node or work.role not in fit_here:
@@ -184,14 +194,6 @@ def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
     if voter.disk_fault:
         return f"{voter.node} cannot write ({voter.disk_fault})"
     return f"{voter.node} does not answer"
-
-
-def _has_no_flaw(work: WorkReport) -> bool:
-    """Return whether the work could start here once its node is well.
-
-    Unlike `standbys`, this ignores a fault of the node, which may end before the service is up.
-    """
-    return not (work.failure or work.why) and work.phase != Phase.STOPPED
 
 
 def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:

@@ -5,7 +5,6 @@ version of polity takes it over. A pause takes seat 1 first, and a process that 
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
 """
 
-from polity_cli.client import uses
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import never_held
 from polity_cli.client.role_names import answered
@@ -19,7 +18,7 @@ from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_words
-from polity_cli.maintenance.refusals import refusal, warning
+from polity_cli.maintenance.refusals import enforce
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import DeadRunDetector
@@ -28,7 +27,8 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
-from polity_cli.view.reader import Depth, read_queue_view, read_view
+from polity_cli.view.queues import read_queue_view
+from polity_cli.view.reader import Depth, read_use_view, read_view
 from polity_cli.view.standbys import waiting
 from polity_cli.wire.report import Phase
 
@@ -67,7 +67,7 @@ class Pause:
             outcome = session.recall(seat, term=tenure.term, reason="a pin came first", deadline=soon())
             decided(session, Purpose.RECALL, seat, outcome)
 
-    def _prepare(self, session: Session) -> None:
+    def _prepare(self, session: Session) -> Obstacle | None:
         if any(node.name == PAUSED for node in session.members()):
             raise BadInput(
                 f"a node is named {PAUSED}, which is reserved for marking paused roles",
@@ -86,15 +86,15 @@ class Pause:
         self.warnings = []
         for seat in seats:
             result = ruling(Operation.PAUSE, objections(view, seat), force=self._force)
-            if result.refusals:
-                raise refusal(session, view, seat, result.refusals[0])
-            self.warnings += map(warning, result.warnings)
+            if wait := enforce(session, view, seat, result, self.warnings):
+                return Obstacle(f"{self.role} is not paused: {wait.text}", hint=WAIT_LONGER)
+        return None
 
-    def _is_service(self, session: Session) -> bool:
+    def _runs_indefinitely(self, session: Session, seat: str, held: Tenure) -> bool:
         """Return whether the role is a service, or else has waiters: earlier versions recorded no use."""
-        use = uses.read(session, self.role, soon())
-        if use is not None and use.kind is not Kind.LOCK:
-            return use.kind is Kind.SERVICE
+        kind = read_use_view(session, seat, held, soon()).kind_of(seat)
+        if kind in (Kind.SERVICE, Kind.JOB):
+            return kind is Kind.SERVICE
         return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
 
     def _take_seats(self, session: Session) -> Obstacle | None:
@@ -120,7 +120,9 @@ class Pause:
         """Pause a seat that a node holds, unless its work should finish first."""
         reason = self._reason
         has_slot = held.slot != held.after_slot
-        if is_held_by_run(session, seat, held, soon()) and (has_slot or not self._is_service(session)):
+        if is_held_by_run(session, seat, held, soon()) and (
+            has_slot or not self._runs_indefinitely(session, seat, held)
+        ):
             if self._lapses.has_lapsed(session, seat, held, soon()):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")

@@ -17,12 +17,14 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
+from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import pin_cases
 from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE, Case, changing_hands
+from polity_cli.maintenance.refusals import enforce
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
-from polity_cli.view.objections import objections
+from polity_cli.view.objections import Concern, objections
 from polity_cli.view.policy import Operation, ruling
 from polity_cli.view.reader import Depth, read_view
 from polity_cli.wire.fence import Fence
@@ -99,6 +101,8 @@ class Pinning:
         if case.lock.is_pinned:
             if self._on not in (None, case.lock.holder):
                 raise pins.refusal(case.seat, pins.Pin(str(case.lock.holder)))
+            if obstacle := self._apply_policy(session, case):
+                return obstacle
             if self._no_start and pin_cases.is_in_force(case) and not disk_pins.blocks_starts(case.lock):
                 pin_cases.check_service_is_off(case)
                 return partial(self._block_starts, session, case)
@@ -107,9 +111,29 @@ class Pinning:
             obstacle = _obstacle_to_pin(session, case, self._on)
             if obstacle is None and self._no_start:
                 raise pin_cases.running_despite_no_start(case)
-            return obstacle or partial(self._pin, session, case)
+            return obstacle or self._apply_policy(session, case) or partial(self._pin, session, case)
         node = pin_cases.node_for_disk(case, self._on, session.node)
-        return _obstacle_to_request(session, case) or partial(self._request, session, case, node)
+        return self._obstacle_to_request(session, case, node) or partial(self._request, session, case, node)
+
+    def _obstacle_to_request(self, session: Session, case: Case, node: str) -> Obstacle | None:
+        """Return what a disk pin must wait for, such as a service that may still be running on some node."""
+        if previous := node_with_work(session, lock_of(case.seat), case.lock, soon()):
+            return blocked(case.seat, previous)
+        return self._apply_policy(session, case, node)
+
+    def _apply_policy(self, session: Session, case: Case, disk_node: str | None = None) -> Obstacle | None:
+        """Enforce the objections to a pin, or to a disk pin on `disk_node`."""
+        found = objections(case.view, case.seat)
+        if disk_node is None:
+            result = ruling(Operation.PIN, found)
+        else:
+            result = ruling(Operation.DISK_PIN, found + pin_cases.objections_to_node(case, disk_node))
+        wait = enforce(session, case.view, case.seat, result, self.warnings)
+        if wait is None:
+            return None
+        if wait.concern is Concern.BLOCKED:
+            return blocked(case.seat, wait.node)
+        return Obstacle(wait.text, hint=WAIT_LONGER)
 
     def _pin(self, session: Session, case: Case) -> Obstacle | None:
         if not case.progress.is_up:
@@ -217,14 +241,6 @@ def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle |
     if obstacle := pin_cases.obstacle_to_pin(case, on):
         return obstacle
     return None if is_in_use(session, lock_of(case.seat), case.lock, soon()) else changing_hands(case.seat)
-
-
-def _obstacle_to_request(session: Session, case: Case) -> Obstacle | None:
-    """Return an obstacle while the service may still be on some node. The supervisor would wait too."""
-    if node := node_with_work(session, lock_of(case.seat), case.lock, soon()):
-        return blocked(case.seat, node)
-    waits = ruling(Operation.PIN, objections(case.view, case.seat)).waits
-    return blocked(case.seat, waits[0].node) if waits else None
 
 
 class Unpinning:
@@ -338,7 +354,7 @@ def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
         registers[seat] = session.tenure_of(seat, deadline=soon())
         registers[lock_of(seat)] = _settled(session, lock_of(seat))
         logs[seat] = session.tenures(seat, current=registers[seat], deadline=soon())
-    view = read_view(session, seats, depth=Depth.STANDBYS, all_nodes=True, registers=registers)
+    view = read_view(session, seats, all_nodes=True, registers=registers)
     return [Case(view, seat, logs[seat]) for seat in seats]
 
 

@@ -206,6 +206,11 @@ def _refusal_of(case: Case, node: str) -> StillWorking | None:
 
 
 def _objection_to(case: Case, node: str) -> Objection | None:
+    refusals = ruling(Operation.DISK_PIN, objections_to_node(case, node)).refusals
+    return refusals[0] if refusals else None
+
+
+def objections_to_node(case: Case, node: str) -> list[Objection]:
     """Return why the supervisor on a node would not take the seat.
 
     A supervisor is briefly out of the queue before and after its own term, as it is right after a pause.
@@ -216,9 +221,8 @@ def _objection_to(case: Case, node: str) -> Objection | None:
     is_in_term = work.phase in (Phase.STARTING, Phase.UP, Phase.STOPPING) and work.seat == seat
     is_rejoining = work.phase in (Phase.STANDBY, Phase.STOPPING) and node not in view.places(seat)
     if (is_in_term or is_rejoining) and node not in view.drained:
-        return None
-    refusals = ruling(Operation.PIN, target_objections(view, seat, node)).refusals
-    return refusals[0] if refusals else None
+        return []
+    return target_objections(view, seat, node)
 
 
 # A seat that is pinned

@@ -2,12 +2,25 @@
 
 from polity_cli.client.drains import drained
 from polity_cli.client.session import Session
-from polity_cli.errors import BadInput, PolityError
+from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
 from polity_cli.maintenance.patience import soon
 from polity_cli.run import pins
 from polity_cli.view.objections import Concern, Objection
+from polity_cli.view.policy import Ruling
 from polity_cli.view.view import View
+
+
+def enforce(session: Session, view: View, seat: str, result: Ruling, warnings: list[str]) -> Objection | None:
+    """Raise the error for a refusal, or return an objection to wait for, or else add to `warnings`."""
+    if result.refusals:
+        raise refusal(session, view, seat, result.refusals[0])
+    if result.waits:
+        return result.waits[0]
+    for text in map(warning, result.warnings):
+        if text not in warnings:
+            warnings.append(text)
+    return None
 
 
 def refusal(session: Session, view: View, seat: str, objection: Objection) -> PolityError:
@@ -23,6 +36,8 @@ def refusal(session: Session, view: View, seat: str, objection: Objection) -> Po
             hint="choose a standby that `polity status` shows, or transfer the role anyway with "
             + Hint("--force", for_library="force=True"),
         )
+    if objection.concern is not Concern.TARGET_UNFIT:
+        return StillWorking(objection.text, hint="see `polity status`, and try again when that is resolved")
     return BadInput(
         f"{objection.text}, so nothing was transferred: {objection.detail}",
         hint=f"fix that problem on {node} (see `polity doctor` there), or choose a standby that `polity "

@@ -3,28 +3,25 @@
 from functools import partial
 from typing import NamedTuple
 
-from polity_cli.client import uses
 from polity_cli.client.drains import check_undrained, check_unreserved
 from polity_cli.client.ping import is_unreachable
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.uses import Kind
-from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes, wait_until_up
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.refusals import refusal, warning
+from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.view.objections import Concern, Objection, objections
 from polity_cli.view.policy import Operation, ruling
+from polity_cli.view.reader import read_use_view
 from polity_cli.view.standbys import Eligibility, standby
 from polity_cli.view.view import View
 
@@ -122,13 +119,12 @@ class Transfer:
         """Raise an error if the transfer must not happen now. Otherwise return whether it should expire."""
         request, seat = self._request, self._seat
         try:
-            is_service = _is_service(session, seat, deadline.within(deadline.left_s() / 2))
+            use_view = read_use_view(session, seat, tenure, deadline.within(deadline.left_s() / 2))
+            is_service = use_view.is_service(seat)
         except NoQuorum:  # Voters of early releases cannot list the use records.
             if request.until_up:
                 raise
             is_service = False
-        if tenure.is_paused and not is_service:  # A work lock also identifies a service.
-            is_service = not session.tenure_of(lock_of(seat), deadline=deadline).is_unused
         if request.until_up and not is_service:
             raise BadInput(
                 f"{seat} is not a service, so there is no start to wait for; nothing was transferred",
@@ -161,17 +157,14 @@ class Transfer:
             found = _resolve_doubts(session, view, seat, to, found, deadline)
         force = view.lock(seat).is_unused if request.force is None else request.force
         result = ruling(Operation.TRANSFER, found, force=force, wait_for_jobs=request.wait_for_jobs)
-        if result.refusals:
-            raise refusal(session, view, seat, result.refusals[0])
-        if result.waits:
-            raise _JobRunning(f"{seat} has not been transferred: {result.waits[0].text}", hint=WAIT_LONGER)
+        if wait := enforce(session, view, seat, result, self.warnings):
+            raise _JobRunning(f"{seat} has not been transferred: {wait.text}", hint=WAIT_LONGER)
         holder = view.tenure(seat).holder
         if request.wait_for_jobs and holder in view.silent:
             raise _JobRunning(
                 f"{seat} has not been transferred: {holder} does not report whether a job is running",
                 hint=f"start `polity agent` on {holder}, or transfer the role without waiting for jobs",
             )
-        self.warnings = [warning(objection) for objection in result.warnings]
 
 
 class _JobRunning(StillWorking):
@@ -195,10 +188,3 @@ def _resolve_doubts(
         text = f"{to} may not be a standby for {seat}; check with `polity status` that it starts there"
         return [Objection(Concern.TARGET_UNKNOWN, to, text), *others]
     return found
-
-
-def _is_service(session: Session, seat: str, deadline: Deadline) -> bool:
-    for name in dict.fromkeys([seat, split_seat(seat)[0]]):
-        if use := uses.read(session, name, deadline):
-            return use.kind is Kind.SERVICE
-    return False

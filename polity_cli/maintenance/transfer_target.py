@@ -16,8 +16,8 @@ from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import is_requested_move
 from polity_cli.system.clock import Deadline
-from polity_cli.view.queues import with_missed_places
-from polity_cli.view.reader import read_queue_view, read_view
+from polity_cli.view.queues import read_queue_view
+from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 
 STANDBY_WAIT_S = 3.0
@@ -40,8 +40,6 @@ def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, w
 
 def _await_place(session: Session, seat: str, node: str, deadline: Deadline) -> None:
     view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
-    # A voter that has just rebooted lacks the older places. It does see new ones, so ask the others once.
-    view = with_missed_places(session, view, [seat], node, deadline)
     while view.queues and node not in view.places(seat):
         sleep(min(_POLL_S, deadline.left_s()))
         if not deadline.left_s():

@@ -17,12 +17,11 @@ holder's side, and `disk_pins.py` for pinning a service that is down.
 from collections.abc import Collection
 from typing import NamedTuple
 
+from polity_cli.client.merged_queues import has_left, merged_places
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of
 from polity_cli.consensus.operation import Outcome
-from polity_cli.consensus.places import Place
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import PINNED, Tenure
 from polity_cli.consensus.work_locks import lock_of
@@ -139,21 +138,14 @@ def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool
     """
     role, _ = split_seat(seat)
     alive = set(alive_nodes(session))
-    queue = queue_of(session, role, deadline=deadline)
-    if queue is None:  # voters of early versions know no queues
+    places = merged_places(session, role, deadline, is_urgent=True)
+    if places is None:  # voters of early versions know no queues
         return alive
     holder = session.tenure_of(seat, deadline=deadline).holder
-    places = list(queue.places)
     if confirm:
-        places = [place for place in places if not _has_left(session, role, place, deadline)]
+        places = [place for place in places if not has_left(session, role, place, deadline)]
     standbys = {place.node for place in places}
     return alive & {holder, *standbys}
-
-
-def _has_left(session: Session, role: str, place: Place, deadline: Deadline) -> bool:
-    """Ask a quorum whether a waiter has left its place, because the voter that lists it may not know."""
-    leases = session.place_leases(role, place, deadline=deadline)
-    return max(lease.term for lease in leases) == place.ticket + 1
 
 
 def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline: Deadline) -> list[str]:

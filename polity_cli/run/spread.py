@@ -16,7 +16,7 @@ from math import inf
 from time import monotonic
 from typing import NamedTuple
 
-from polity_cli.client.seats import role_of_seat, split_seat
+from polity_cli.client.seats import role_of_seat
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import queue_of, tenures_in_ledger
 from polity_cli.config.failover import MAX_PRIORITY
@@ -54,11 +54,10 @@ def is_home(node: str, home: str) -> bool:
 
 def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
     """Return the seats of all services in a list of registers."""
-    services = {role for role, use in uses_in(tenures).items() if use.kind is Kind.SERVICE}
+    uses = uses_in(tenures)
+    services = {role for role, use in uses.items() if use.kind is Kind.SERVICE}
     return {
-        seat: tenure
-        for seat, tenure in roles_in(tenures).items()
-        if seat in services or split_seat(seat)[0] in services
+        seat: tenure for seat, tenure in roles_in(tenures).items() if role_of_seat(seat, uses) in services
     }
 
 

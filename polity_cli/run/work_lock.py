@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from typing import NamedTuple, cast
 
 from polity_cli.client.client import Client
+from polity_cli.client.merged_queues import merged_notes
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import unfit_by_role
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
@@ -255,10 +255,8 @@ def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline
 
 def strays(session: Session, roles: Collection[str], deadline: Deadline) -> Iterator[tuple[str, str]]:
     """Yield each role and node where the supervisor cannot stop a resource, with or without the lock."""
-    if not roles:
-        return
-    for role, notes in unfit_by_role(session, roles, deadline).items():
-        for node, why in notes.items():
+    for role in roles:
+        for node, why in merged_notes(session, role, deadline).items():
             if why.startswith(STILL_HERE):
                 yield role, node
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.run.reasons import UNBLOCKED, ending_of
-from polity_cli.status.work import HAND_OVER_S
+from polity_cli.view.role_uses import HAND_OVER_S
 
 
 class BlockedPeriod(NamedTuple):

@@ -4,11 +4,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.status.work import HAND_OVER_S, Reported, RoleFacts, SeatFacts
+from polity_cli.consensus.uses import Kind
+from polity_cli.status.work import Reported, RoleFacts, SeatFacts
+from polity_cli.view.role_uses import effective_use, should_run
 from polity_cli.view.standbys import Eligibility, standbys, why_unfit
 from polity_cli.view.view import View
-from polity_cli.wire.report import Origin, Phase, WorkReport
 
 
 def with_view(roles: Iterable[RoleFacts], view: View) -> Iterator[RoleFacts]:
@@ -20,34 +20,16 @@ def with_view(roles: Iterable[RoleFacts], view: View) -> Iterator[RoleFacts]:
     for facts in roles:
         yield _add_standbys(_add_reports(facts, by_role.pop(facts.role, [])), view)
     for role, reported in sorted(by_role.items()):
-        if any(_should_run(found.work) for found in reported):
+        if any(should_run(found.work) for found in reported):
             never_held = RoleFacts(role, None, [SeatFacts(role, VACANT)], [])
             yield _add_standbys(_add_reports(never_held, reported), view)
 
 
-def _should_run(work: WorkReport) -> bool:
-    """Whether a report proves that the role is in use. An agent also remembers roles that were retired."""
-    if work.kind == Kind.JOB:
-        return work.origin == Origin.TIMER
-    is_waiting = work.phase in (Phase.STANDBY, Phase.UNFIT, Phase.BLOCKED)
-    return work.kind == Kind.SERVICE and is_waiting and work.phase_s >= HAND_OVER_S
-
-
 def _add_reports(facts: RoleFacts, reported: Sequence[Reported]) -> RoleFacts:
-    use = _use_of(facts, reported)
+    use = effective_use(facts.use, (found.work for found in reported))
     if use is None:
         return facts._replace(reported=[])
     return facts._replace(use=use, reported=[found for found in reported if found.work.kind == use.kind])
-
-
-def _use_of(facts: RoleFacts, reported: Sequence[Reported]) -> RoleUse | None:
-    """Return what a role is for. The voters record that only once a run has won the role."""
-    if facts.use is not None and facts.use.kind is not Kind.LOCK:
-        return facts.use
-    for found in reported:
-        if _should_run(found.work):
-            return RoleUse(Kind(found.work.kind), found.work.seats)
-    return facts.use
 
 
 def _add_standbys(facts: RoleFacts, view: View) -> RoleFacts:

@@ -9,8 +9,9 @@ from polity_cli.status.judge_holders import row_of, stuck_holders
 from polity_cli.status.judge_nodes import duration
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.service_state import ServiceCase
-from polity_cli.status.work import HAND_OVER_S, Level, Problem, RoleFacts, Service, ServiceState
+from polity_cli.status.work import Level, Problem, RoleFacts, Service, ServiceState
 from polity_cli.view.progress import ProgressState, progress_of_report
+from polity_cli.view.role_uses import HAND_OVER_S
 from polity_cli.wire.report import LONGEST_START_S
 
 

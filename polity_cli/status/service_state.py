@@ -1,8 +1,9 @@
 """Decides which state a service is in. `judge_services.py` finds the problems that follow from it."""
 
 from polity_cli.status.crashes import is_between_tries, recent_crashes
-from polity_cli.status.work import HAND_OVER_S, RoleFacts, SeatFacts, ServiceState
+from polity_cli.status.work import RoleFacts, SeatFacts, ServiceState
 from polity_cli.view.progress import ProgressState, ServiceProgress, progress
+from polity_cli.view.role_uses import HAND_OVER_S
 from polity_cli.wire.report import LONGEST_START_S, Phase
 
 

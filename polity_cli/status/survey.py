@@ -128,7 +128,9 @@ class StatusSurvey:
         if not may_ask:
             return View(listed, {member.name: member.status for member in session.members()}, self.reports)
         deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
-        return read_view(session, registers=listed, reports=self.reports, deadline=deadline)
+        return read_view(
+            session, registers=listed, reports=self.reports, is_for_display=True, deadline=deadline
+        )
 
     def _now(self) -> float:
         """Return the Unix time by the voters' clocks."""

@@ -17,8 +17,6 @@ from polity_cli.run.slots.slot_user import split_note
 from polity_cli.view.view import View
 from polity_cli.wire.report import Origin, WorkReport
 
-HAND_OVER_S = 10
-"""A vacancy with a standby is a hand-over for this long. Hooks need some seconds for one."""
 FORGOTTEN_H = 4
 """A drain, pause or pin this old is a warning: longer than most maintenance, and shorter than a night."""
 _COMMANDS: Mapping[str, str] = {

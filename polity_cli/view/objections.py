@@ -48,7 +48,7 @@ class Objection(NamedTuple):
 def objections(view: View, seat: str, target: str | None = None) -> list[Objection]:
     """Return the reasons not to stop the service on a seat, and not to start it on `target` if given."""
     found = [
-        *_pin(view, seat, target),
+        *pin_objections(view, seat, target),
         *_blocks(view, seat),
         *_running_jobs(view, seat),
         *_mirror(view, seat, target),
@@ -63,7 +63,8 @@ def target_objections(view: View, seat: str, target: str) -> list[Objection]:
     return [*_target_state(view, seat, target), *_missing_jobs(view, seat, target)]
 
 
-def _pin(view: View, seat: str, target: str | None) -> Iterator[Objection]:
+def pin_objections(view: View, seat: str, target: str | None = None) -> Iterator[Objection]:
+    """Yield the objection to moving a pinned service. The registers are enough to find it."""
     lock = view.lock(seat)
     if lock.is_pinned and lock.holder != target:
         yield Objection(Concern.PINNED, str(lock.holder), f"{seat} is pinned to {lock.holder}")

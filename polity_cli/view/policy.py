@@ -15,6 +15,9 @@ class Operation(IntEnum):
     REBALANCE = 2
     PAUSE = 3
     PIN = 4
+    """A pin that keeps a service where it is."""
+    DISK_PIN = 5
+    """A pin of a service that is down, which mounts its disk on a target."""
 
 
 class Handling(Enum):
@@ -27,23 +30,23 @@ class Handling(Enum):
 
 REFUSE, WAIT, WARN, IGNORE = Handling.REFUSE, Handling.WAIT, Handling.WARN, Handling.IGNORE
 
-# A drain and a pause have no target. They take a blocked role like any other, and then wait for its work
-# lock, because a view cannot prove that a service has stopped. A rebalance accepts an unknown target because
-# it asks every target to confirm before the move.
+# A drain, a pause and a pin have no target. The first two take a blocked role like any other, and then wait
+# for its work lock, because a view cannot prove that a service has stopped. A rebalance accepts an unknown
+# target because it asks every target to confirm before the move.
 # fmt: off
 _TABLE = {
-    #                          transfer drain   rebalance pause   pin
-    Concern.PINNED:           (REFUSE,  REFUSE, REFUSE,   REFUSE, IGNORE),
-    Concern.BLOCKED:          (WARN,    IGNORE, REFUSE,   IGNORE, WAIT),
-    Concern.JOB_RUNNING:      (WARN,    WAIT,   REFUSE,   WARN,   IGNORE),
-    Concern.ONLY_COPY:        (WARN,    WAIT,   REFUSE,   IGNORE, IGNORE),
-    Concern.OUT_OF_SYNC:      (WARN,    WARN,   WARN,     IGNORE, IGNORE),
-    Concern.TARGET_DRAINED:   (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),
-    Concern.TARGET_ABSENT:    (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),
-    Concern.TARGET_UNFIT:     (REFUSE,  IGNORE, REFUSE,   IGNORE, REFUSE),
-    Concern.TARGET_SUSPECT:   (WARN,    IGNORE, REFUSE,   IGNORE, IGNORE),
-    Concern.TARGET_UNKNOWN:   (WARN,    IGNORE, IGNORE,   IGNORE, REFUSE),
-    Concern.TARGET_LACKS_JOB: (WARN,    IGNORE, REFUSE,   IGNORE, IGNORE),
+    #                          transfer drain   rebalance pause   pin     disk pin
+    Concern.PINNED:           (REFUSE,  REFUSE, REFUSE,   REFUSE, IGNORE, IGNORE),
+    Concern.BLOCKED:          (WARN,    IGNORE, REFUSE,   IGNORE, WARN,   WAIT),
+    Concern.JOB_RUNNING:      (WARN,    WAIT,   REFUSE,   WARN,   IGNORE, IGNORE),
+    Concern.ONLY_COPY:        (WARN,    WAIT,   REFUSE,   IGNORE, IGNORE, IGNORE),
+    Concern.OUT_OF_SYNC:      (WARN,    WARN,   WARN,     IGNORE, IGNORE, IGNORE),
+    Concern.TARGET_DRAINED:   (REFUSE,  IGNORE, REFUSE,   IGNORE, IGNORE, REFUSE),
+    Concern.TARGET_ABSENT:    (REFUSE,  IGNORE, REFUSE,   IGNORE, IGNORE, REFUSE),
+    Concern.TARGET_UNFIT:     (REFUSE,  IGNORE, REFUSE,   IGNORE, IGNORE, REFUSE),
+    Concern.TARGET_SUSPECT:   (WARN,    IGNORE, REFUSE,   IGNORE, IGNORE, IGNORE),
+    Concern.TARGET_UNKNOWN:   (WARN,    IGNORE, IGNORE,   IGNORE, IGNORE, REFUSE),
+    Concern.TARGET_LACKS_JOB: (WARN,    IGNORE, REFUSE,   IGNORE, IGNORE, IGNORE),
 }
 # fmt: on
 

@@ -3,12 +3,11 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from polity_cli.client.merged_queues import merged_notes, merged_places
 from polity_cli.client.session import Session
 from polity_cli.client.waiters import (
     has_voting_ledger,
     places_by_role,
-    places_by_voter,
-    queue_of,
     unfit_by_role,
     unfit_nodes,
 )
@@ -31,26 +30,37 @@ _LIST_S = 1.0
 """The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
 
 
+def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:
+    """Read a view that has only the queue of a seat. Raises SerfError."""
+    view = View(members=read_members(session))
+    return view._replace(queues=read_queues(session, view.names_of(seat), deadline))
+
+
+def read_members(session: Session) -> dict[str, str]:
+    """Return the Serf status of each node. Only the places of live nodes count."""
+    return {member.name: member.status for member in session.members()}
+
+
 def read_queues(session: Session, roles: Iterable[str], deadline: Deadline) -> dict[str, Sequence[Place]]:
     """Return the queues of those roles for which a voter answers. Raises SerfError."""
     queues: dict[str, Sequence[Place]] = {}
     for role in roles:
-        queue = queue_of(session, role, deadline=deadline)
-        if queue is not None:
-            queues[role] = queue.places
+        places = merged_places(session, role, deadline)
+        if places is not None:
+            queues[role] = places
     return queues
 
 
 def with_queues(session: Session, view: View, seats: Collection[str], deadline: Deadline) -> View:
-    """Add the queues and notes of these seats, as one voter knows them. Raises SerfError."""
+    """Add the queues and notes of these seats. Raises SerfError."""
     names = sorted({name for seat in seats for name in view.names_of(seat)})
     queues = read_queues(session, names, deadline.within(ANSWER_S * len(names)))
-    notes = unfit_by_role(session, queues, deadline.within(ANSWER_S))
+    notes = {name: merged_notes(session, name, deadline.within(ANSWER_S)) for name in queues}
     return view._replace(queues=queues, notes=_parse_notes(notes))
 
 
 def with_all_queues(session: Session, view: View, deadline: Deadline) -> View:
-    """Add the queues and notes of all roles, with as few queries as possible. Raises SerfError."""
+    """Add the queues and notes of all roles from one voter, which takes few queries. Raises SerfError."""
     tenures = roles_in(view.registers)
     services = {seat for seat in tenures if view.is_service(seat)}
     lists = _list_leases(session, tenures, deadline.within(min(_LIST_S, deadline.left_s() / 2)))
@@ -71,42 +81,28 @@ def with_all_queues(session: Session, view: View, deadline: Deadline) -> View:
 
 
 def with_missed_places(
-    session: Session, view: View, seats: Iterable[str], target: str | None, deadline: Deadline
+    session: Session, view: View, seats: Iterable[str], deadline: Deadline, *, is_for_display: bool = False
 ) -> View:
-    """Add the places that the first voter has missed. Raises SerfError.
+    """Correct the result of `with_all_queues` where the reports of all nodes do not confirm it.
 
-    A voter loses all places when it reboots, and gets them back with the next renewals, up to a minute later.
-    The other voters are asked only if a queue looks incomplete, so a healthy cluster of agents pays nothing.
+    A healthy cluster of agents needs no query for this. Raises SerfError.
     """
-    for seat in seats:
-        for name in view.names_of(seat):
-            if name not in view.queues or _looks_complete(view, seat, target):
-                continue
-            for places in places_by_voter(session, name, deadline.within(ANSWER_S)):
-                view = _with_places(view, name, places)
-                if _looks_complete(view, seat, target):
-                    break
-    return view
+    doubtful = [seat for seat in seats if not _is_confirmed(view, seat, is_for_display=is_for_display)]
+    names = {name for seat in doubtful for name in view.names_of(seat) if name in view.queues}
+    queues = dict(view.queues)
+    for name in sorted(names):
+        queues.update(read_queues(session, [name], deadline.within(ANSWER_S)))
+    return view._replace(queues=queues) if names else view
 
 
-def _looks_complete(view: View, seat: str, target: str | None) -> bool:
+def _is_confirmed(view: View, seat: str, *, is_for_display: bool) -> bool:
     queued = view.places(seat)
-    if target is not None:
-        return target in queued
     for node, runs in view.work(seat).items():
         is_missing = node not in queued and node not in view.drained
         if is_missing and any(work.phase == Phase.STANDBY for work in runs):
             return False
-    # Any node that sends no report could be a standby.
-    return bool(queued) or not view.silent
-
-
-def _with_places(view: View, role: str, places: Iterable[Place]) -> View:
-    missed = set(places).difference(view.queues[role])
-    if not missed:
-        return view
-    merged = sorted([*view.queues[role], *missed], key=lambda place: place.rank)
-    return view._replace(queues={**view.queues, role: merged})
+    # Any node that sends no report could be a standby. Monitoring only needs to know that there is one.
+    return not view.silent or (is_for_display and bool(queued))
 
 
 def _list_leases(

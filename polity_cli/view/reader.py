@@ -6,15 +6,17 @@ from math import inf
 
 from polity_cli.client.drains import list_drained
 from polity_cli.client.reports import read_reports
+from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
+from polity_cli.client.uses import active_records
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.drain_marks import mark_of, roles_in
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
-from polity_cli.view.queues import read_queues, with_all_queues, with_missed_places, with_queues
+from polity_cli.view.queues import read_members, with_all_queues, with_missed_places, with_queues
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
@@ -43,6 +45,7 @@ def read_view(
     registers: Mapping[str, Tenure] | None = None,
     reports: Mapping[str, NodeReport] | None = None,
     fresh_s: float | None = None,
+    is_for_display: bool = False,
     deadline: Deadline | None = None,
 ) -> View:
     """Read a view of some seats, or of the whole cluster.
@@ -58,6 +61,7 @@ def read_view(
         registers: The result of `Session.holders`, if the caller already has it.
         reports: The reports of all nodes, if the caller already has them.
         fresh_s: Have each node check its disk and configuration, unless it did so this recently.
+        is_for_display: Nothing will act on the view, so save queries about nodes that send no report.
         deadline: The limit for the whole read. Without it, each query has the default timeout.
 
     Raises:
@@ -68,7 +72,7 @@ def read_view(
     lacks_jobs = registers is None and seats is not None and depth is Depth.OBJECTIONS
     if registers is None:
         registers = _read_registers(session, seats, depth, target, deadline)
-    view = View(registers, _members(session))
+    view = View(registers, read_members(session))
 
     if depth >= Depth.STANDBYS and seats is None:
         view = with_all_queues(session, view, deadline.within(DEFAULT_TIMEOUT_S))
@@ -83,23 +87,23 @@ def read_view(
 
     if seats is None:
         seats = roles_in(registers)
-        view = with_missed_places(session, view, filter(view.is_service, seats), target, deadline)
-    else:
-        view = with_missed_places(session, view, seats, target, deadline)
+        services = filter(view.is_service, seats)
+        view = with_missed_places(session, view, services, deadline, is_for_display=is_for_display)
     if lacks_jobs:
         view = _with_jobs(session, view, seats)
     expired = {seat for seat in seats if view.left_on(seat) and _has_lock_expired(session, view, seat)}
     return view._replace(expired_locks=expired) if expired else view
 
 
-def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:
-    """Read a view that has only the queue of a seat. On a voter, that needs no query. Raises SerfError."""
-    view = View(members=_members(session))
-    return view._replace(queues=read_queues(session, view.names_of(seat), deadline))
-
-
-def _members(session: Session) -> dict[str, str]:
-    return {member.name: member.status for member in session.members()}
+def read_use_view(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> View:
+    """Read a view for `kind_of` and `is_service`, given the seat's tenure. Raises NoQuorum, SerfError."""
+    role, _ = split_seat(seat)
+    registers = {role: VACANT, seat: tenure}
+    for name in list(registers):
+        registers.update(active_records(session, name, deadline))
+    if tenure.is_paused:
+        registers[lock_of(seat)] = session.tenure_of(lock_of(seat), deadline=deadline)
+    return View(registers)
 
 
 def _read_registers(

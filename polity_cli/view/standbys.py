@@ -75,6 +75,11 @@ def why_unfit(report: NodeReport, work: WorkReport) -> str:
     return f"its last start failed: {work.failure}" if work.failure else ""
 
 
+def may_start_later(work: WorkReport) -> bool:
+    """Return whether a service could start on its node once any disk or configuration error is fixed."""
+    return not why_unfit(NodeReport(), work) and work.phase != Phase.STOPPED
+
+
 def _assess(view: View, seat: str, node: str, place: Place | None, runs: Sequence[WorkReport]) -> StandbyNode:
     state, why = _eligibility(view, seat, node, runs, is_queued=place is not None)
     return StandbyNode(node, state, why, place)

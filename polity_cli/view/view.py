@@ -12,6 +12,7 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.view.role_uses import effective_use
 from polity_cli.wire.report import NodeReport, WorkReport
 
 
@@ -83,10 +84,17 @@ class View(_ViewFields):
         role = self.role_of(seat)
         return [role] if role == seat else [role, seat]
 
+    def kind_of(self, seat: str) -> Kind | None:
+        """Return what the role is for, if known. That needs a view of all registers, or `read_use_view`."""
+        reported = (work for runs in self.work(seat).values() for work in runs)
+        use = effective_use(self.uses.get(self.role_of(seat)), reported)
+        return use.kind if use else None
+
     def is_service(self, seat: str) -> bool:
-        """Return whether the role is recorded as a service. Only a view of all registers has the records."""
-        use = self.uses.get(self.role_of(seat))
-        return use is not None and use.kind is Kind.SERVICE
+        """Return whether the role is a service. For a paused role, a work lock also shows that."""
+        if self.kind_of(seat) is Kind.SERVICE:
+            return True
+        return self.tenure(seat).is_paused and not self.lock(seat).is_unused
 
     def holders_of(self, role: str) -> Collection[str]:
         """Return the holders of all seats of a role."""

@@ -48,8 +48,8 @@ class World:
         known = [tuple(it for it in places if it.node not in missed) for missed in self.missed_by_voter]
         view = View(self.tenures, self.status, reports, {"web": known[0]})
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(queues, "places_by_voter", lambda *_: known)
-            return layout.Layout(queues.with_missed_places(None, view, ["web"], None, Deadline(1)), settled)
+            patch.setattr(queues, "merged_places", lambda *_: sorted(set().union(*known)))
+            return layout.Layout(queues.with_missed_places(None, view, ["web"], Deadline(1)), settled)
 
 
 def options(*standbys, home=None):

@@ -196,7 +196,7 @@ def a_disk_pin_forgets_the_pause(patch):
 
 @bug(_finds("G1", PAUSE, DISK_PIN, fences=("manual", "manual")))
 def a_disk_pin_waits_for_no_earlier_work(patch):
-    patch.setattr(pin, "_obstacle_to_request", lambda *_: None)
+    patch.setattr(pin.Pinning, "_obstacle_to_request", lambda *_: None)
     patch.setattr(WorkLock, "_has_lapsed", lambda *_: True)
     patch.setattr(work_lock, "wait_for_runs", lambda *_, **__: Wait())
 

@@ -119,7 +119,7 @@ def test_the_objections_to_a_move(given, concern):
     assert [found.concern for found in objections(given, "db", "n2")] == ([concern] if concern else [])
 
 
-@pytest.mark.parametrize("operation", sorted(set(Operation) - {Operation.PIN}))
+@pytest.mark.parametrize("operation", sorted(set(Operation) - {Operation.PIN, Operation.DISK_PIN}))
 def test_force_overrides_everything_but_a_pin(operation):
     result = ruling(operation, [Objection(concern, "n1", "") for concern in Concern], force=True)
     assert [found.concern for found in result.refusals + result.waits] == [Concern.PINNED]

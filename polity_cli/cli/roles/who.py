@@ -21,18 +21,16 @@ from polity_cli.client.gate import Caller
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_voting_ledger, queue_of
+from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.places import ASKER
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
-from polity_cli.view import standbys
-from polity_cli.view.view import View
 from polity_cli.voter.ledger import Ledger
 
-_MIN_QUEUE_S = 0.05
+_MIN_QUEUE_S = 0.25
 """The minimum wait for the standby list. The quorum's own response time, often 1 ms, is too short."""
 _MAX_QUEUE_S = 1.0
 """The maximum wait for the standby list, because voters of earlier versions never send it."""
@@ -187,15 +185,16 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
 
     Voters of earlier versions never answer, so voters are asked only if a run of this version holds the role.
     """
-    members = session.last_members
+    from polity_cli.view.queues import read_queue_view  # noqa: PLC0415 - `who -q` must start quickly
+    from polity_cli.view.standbys import waiting  # noqa: PLC0415 - as above
+
     with suppress(PolityError):  # the holder is known, and that is the answer
         if not tenure.is_leased and not has_voting_ledger(session, deadline):
             return None
         name = session.name_of(role, deadline=deadline)
-        if queue := queue_of(session, name, deadline=deadline):
-            # This view has no reports, because asking for them would make the command slower.
-            statuses = {member.name: member.status for member in members or session.members()}
-            return standbys.waiting(View(members=statuses, queues={name: queue.places}), name)
+        view = read_queue_view(session, name, deadline)
+        if name in view.queues:
+            return waiting(view, name)
     return None
 
 

@@ -21,6 +21,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.units.tie import ManagedService
+from polity_cli.view.progress import progress_of_report
 from polity_cli.view.standbys import why_unfit
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
@@ -120,7 +121,7 @@ def _state(entry: _ListedService) -> str:
     if entry.work.is_down:
         return "stopped, pinned" if entry.work.is_pinned else "stopped for a job"
     if entry.work.is_pinned:
-        return "up, pinned" if phase == Phase.UP else "not up, pinned"
+        return "up, pinned" if progress_of_report(entry.node, entry.work).is_up else "not up, pinned"
     if entry.work.is_unit_stopping:
         return Phase.STOPPING
     if phase == Phase.STANDBY and entry.why_unfit:

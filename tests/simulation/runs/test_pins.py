@@ -83,7 +83,7 @@ def test_an_earlier_supervisor_gets_no_request(monkeypatch):
 
 
 def test_the_lock_alone_keeps_a_request_from_a_busy_disk(monkeypatch):
-    monkeypatch.setattr(pin, "_obstacle_to_request", lambda *_: None)
+    monkeypatch.setattr(pin.Pinning, "_obstacle_to_request", lambda *_: None)
     done = _play(PAUSE, PIN, stops_s=(20.0,))
     assert (done.pins, _starts_after(done, 4.0)) == (0, [])
 

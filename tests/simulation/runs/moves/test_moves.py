@@ -97,7 +97,7 @@ def test_an_injected_bug_is_found(monkeypatch, inject, name, claim):
 
 
 def test_a_drain_also_waits_for_a_service_that_a_reboot_has_moved(monkeypatch):
-    reboot = [Outage(3, "n0", 2.0)]
+    reboot = [Outage(4, "n0", 2.0)]  # as the drain writes its mark
     assert not list(violations("drain-rolled-back", reboot))
     monkeypatch.setattr(MovedServices, "_should_be_up", lambda *_: False)
     (found,) = violations("drain-rolled-back", reboot)
