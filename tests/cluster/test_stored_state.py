@@ -15,6 +15,7 @@ from tests.support.forked_commands import run_on
 from tests.support.releases import (
     BEFORE_PINS,
     BEFORE_RECORDS,
+    BEFORE_ROLLBACKS,
     BEFORE_WORK_LOCKS,
     LATEST,
     RELEASES,
@@ -27,6 +28,7 @@ WITH_USES = [
     pytest.param(BEFORE_WORK_LOCKS, marks=pytest.mark.release),
     pytest.param(BEFORE_PINS, marks=pytest.mark.release),
     pytest.param(BEFORE_RECORDS, marks=pytest.mark.release),
+    pytest.param(BEFORE_ROLLBACKS, marks=pytest.mark.release),
     LATEST,
 ]
 

@@ -27,6 +27,8 @@ RELEASES = (
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_ROLLBACKS = "6dbe0d46"
+"""A release whose supervisors do not roll back a failed change."""
 BEFORE_RECORDS = "a17877d2"
 """A release whose supervisors serve no record, and let a pinned service start without its mount."""
 BEFORE_PINS = "3245c83"
