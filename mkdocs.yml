@@ -35,6 +35,7 @@ nav:
       - getting-started/comparison.md
   - Guides:
       - guides/elections.md
+      - guides/autoscaling.md
       - guides/locks.md
       - guides/jobs.md
       - guides/services.md

@@ -12,7 +12,7 @@ from polity_cli.system.manual import manual_page
 from polity_cli.version import __version__
 
 SECTIONS = {
-    "Leader election": ("agent", "elect", "who", "resign", "transfer", "recall"),
+    "Leader election": ("agent", "elect", "who", "resign", "transfer", "recall", "leave"),
     "Jobs and services": ("run", "job", "service", "slots"),
     "Monitoring": ("status", "doctor", "roles", "log", "watch", "notify", "metrics"),
     "Maintenance": ("drain", "undrain", "rebalance", "pin", "unpin", "pause", "resume", "clear", "forget"),
@@ -25,7 +25,7 @@ COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
 _FOLDERS = {
     "jobs": ("job",),
     "maintenance": ("drain", "pause", "pin", "rebalance", "resume", "undrain", "unpin", "upgrade"),
-    "membership": ("dissolve", "found", "voters"),
+    "membership": ("dissolve", "found", "leave", "voters"),
     "monitoring": ("clear", "doctor", "metrics", "notify", "status"),
     "roles": (
         "elect",

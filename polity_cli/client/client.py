@@ -19,6 +19,7 @@ from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
+from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session, save_end
 from polity_cli.client.silent_voter import explain_blocked_hook
 from polity_cli.config.settings import Settings
@@ -170,6 +171,7 @@ class Client:
             try:
                 yield session
             except PolityError as error:
+                explain_lost_majority(session, error)
                 explain_blocked_hook(session, error)
                 raise
             finally:

@@ -75,16 +75,21 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
 
 
 class DrainWatch:
-    """Tells a run whether its node is drained."""
+    """Tells a run whether its node is drained or leaving."""
 
     def __init__(self) -> None:
         self._hint = VACANT
         self._is_drained = False
         self._ask_at_s = -inf
+        self._check_tag_at_s = -inf
 
     def check(self, session: Session, role: str, deadline: Deadline, *, must_ask: bool = False) -> None:
         """Raise Drained, or a query's errors. Asks a quorum if the node seems drained, or it `must_ask`."""
         node = session.node
+        if must_ask or monotonic() >= self._check_tag_at_s:
+            self._check_tag_at_s = -inf  # a node that is leaving must fail every check
+            session.check_not_leaving(node)
+            self._check_tag_at_s = monotonic() + _AGENTS_S
         hint = own_voter.confirmed(session, mark_of(node))
         is_outdated = hint != self._hint or monotonic() >= self._ask_at_s
         if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):

@@ -29,7 +29,7 @@ def roll_call(
     expected = {name for name, votes in alive.items() if votes or name in enrolled}
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {
-        node: page for node in sorted(awaited - expected) if (page := _identify(session, node, deadline))
+        node: page for node in sorted(awaited - expected) if (page := identify(session, node, deadline))
     }
     return non_voters | queries.roll_call(
         session.voters, deadline=deadline, enough=expected.issubset, awaited=awaited & expected
@@ -43,7 +43,7 @@ def answering_voters(
     return set(queries.roll_call(session.voters, deadline=deadline, enough=is_enough))
 
 
-def _identify(session: Session, node: str, deadline: Deadline) -> Page | None:
+def identify(session: Session, node: str, deadline: Deadline) -> Page | None:
     """Identify a non-voter, and return an empty page for it.
 
     Non-voters ignore roll calls, but reply to a message that is addressed to them.
@@ -104,7 +104,10 @@ def reread_electorate(session: Session) -> Electorate:
 
 def ask_for_electorate(session: Session, deadline: Deadline) -> Electorate | None:
     """Return the record that the voters have entered, whatever this node knows. Raises NoQuorum."""
-    return queries.learn_electorate(session.voters, deadline=deadline)
+    record = queries.learn_electorate(session.voters, deadline=deadline)
+    if session.records.stored() is None:
+        session.records.current = record  # so that the session can tell spares from voters
+    return record
 
 
 def rolled_back_voters(session: Session) -> Mapping[str, bytes]:

@@ -18,6 +18,17 @@ from polity_cli.errors import (
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 
+_AUTOMATIC = bytes.fromhex("a07001")
+"""The end of the cluster ID if an election has bootstrapped a cluster with replaceable voters.
+
+Any agent can then trim the first voter list, even if the process that created it has been killed.
+"""
+
+
+def is_automatic(polity: bytes) -> bool:
+    """Return whether the cluster with this ID was bootstrapped with `automatic`."""
+    return polity.endswith(_AUTOMATIC)
+
 
 def known_record(session: Session) -> Electorate | None:
     """Return the locally known voter list, or None if there is none."""
@@ -25,10 +36,13 @@ def known_record(session: Session) -> Electorate | None:
 
 
 def found_with(
-    session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline
+    session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline, automatic: bool = False
 ) -> BootstrapOutcome:
     """Call `run_founding`, and switch the session to the new cluster."""
-    outcome = run_founding(session.voters, nodes, session.voters.rng.id(), rule, deadline=deadline)
+    polity = session.voters.rng.id()
+    if automatic:
+        polity = polity[: -len(_AUTOMATIC)] + _AUTOMATIC
+    outcome = run_founding(session.voters, nodes, polity, rule, deadline=deadline)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         session.records.current = session.founded = outcome.record
     return outcome

@@ -1,5 +1,7 @@
 """Runs one change to the voter list until it is decided or times out."""
 
+from collections.abc import Callable
+
 from polity_cli.client.broadcast import Broadcaster, warning
 from polity_cli.client.electorate import gossip_epoch
 from polity_cli.client.session import Session
@@ -15,11 +17,17 @@ from polity_cli.wire import electorate_codec
 
 
 def reconfigure(
-    session: Session, electorate: Electorate, target: VoterSet | None, *, deadline: Deadline, retry: bool
+    session: Session,
+    electorate: Electorate,
+    target: VoterSet | None,
+    *,
+    deadline: Deadline,
+    retry: bool,
+    check: Callable[[], None] | None = None,
 ) -> ReconfigurationOutcome:
     """Call `change_electorate`, and switch the session to the resulting voter list."""
     outcome = change_electorate(
-        session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry
+        session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry, check=check
     )
     session.records.adopt(outcome.electorate)
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
@@ -35,8 +43,12 @@ def change_electorate(
     node: str,
     deadline: Deadline,
     retry: bool = False,
+    check: Callable[[], None] | None = None,
 ) -> ReconfigurationOutcome:
-    """Change the voters and the quorum rule to `target`, or complete the change in progress."""
+    """Change the voters and the quorum rule to `target`, or complete the change in progress.
+
+    `check` is called repeatedly until the change is proposed, and may raise an error to abandon it.
+    """
     voters.start()
     if target is not None:
         voters.recipients.update(entry.node for entry in target.voters)
@@ -53,6 +65,8 @@ def change_electorate(
     )
 
     def adjust(change: Reconfiguration) -> Reconfiguration:
+        if check is not None and not change.proposal.is_sent and change.electorate == electorate:
+            check()
         if change.proposal.record is not None:
             voters.recipients.update(entry.node for entry in change.proposal.record.voters)
         change = change._replace(pace=voters.pace())

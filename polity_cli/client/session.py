@@ -6,7 +6,7 @@ ledger) and runs it to completion. The library adds futures on top, and the CLI 
 
 import os
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -19,6 +19,7 @@ from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
+from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Lease, Register, RunningLease
@@ -41,8 +42,9 @@ from polity_cli.consensus.tenure import (
     usable_reason,
 )
 from polity_cli.consensus.work_locks import check_no_lock
-from polity_cli.errors import BadInput, LedgerError
+from polity_cli.errors import BadInput, Drained, LedgerError
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.serf.tags import change_tags
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
@@ -142,6 +144,18 @@ class Session:
             return members
         spares = spares_in(members, self.records.stored())
         return tuple(node._replace(votes=False) if node.name in spares else node for node in members)
+
+    def change_tags(self, changes: Mapping[str, str]) -> None:
+        """Change this node's Serf tags. An empty value deletes a tag."""
+        change_tags(self.serf, changes)
+
+    def check_not_leaving(self, node: str) -> None:
+        """Raise Drained if `polity leave` has been run on `node`, which then gets no roles."""
+        if any(member.name == node and member.is_leaving for member in self.last_members or self.members()):
+            raise Drained(
+                f"{node} is leaving the cluster",
+                hint=f"`polity leave` was run on {node}; to undo that, restart the polity agent there",
+            )
 
     def status_of(self, nodes: Collection[str]) -> dict[str, str]:
         """Serf's status of these nodes, as far as it knows them. In a large cluster `members` costs more."""
@@ -559,6 +573,8 @@ class Session:
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         if order.purpose is not Purpose.QUERY and not self._changes_work_locks:
             check_no_lock(order.role)
+        if order.purpose in (Purpose.ELECT, Purpose.TRANSFER) and not is_reserved(order.role):
+            self.check_not_leaving(order.to or order.node)
         if order.holder is not None:
             order = order._replace(holder=self._node_named(order.holder))
         forgets = order.purpose is Purpose.FORGET

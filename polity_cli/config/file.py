@@ -17,7 +17,7 @@ from polity_cli.system.text import decoded
 
 _KEYS = ("rpc_addr", "rpc_auth_file", "rpc_user", "state_dir", "namespace", "log_level", "watchdog_device")
 _TABLES = ("voters", "direct", "http", "watch", "notify", "roles")
-_VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s")
+_VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s", "max_voters")
 
 # For a line that tomllib rejects, the first pattern that matches supplies the hint.
 _SYNTAX_HINTS = (

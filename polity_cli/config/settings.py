@@ -20,11 +20,14 @@ from polity_cli.config.http import HttpSettings, http_settings
 from polity_cli.config.notify import NotifySettings, notify_settings
 from polity_cli.config.paths import expanded
 from polity_cli.config.watch import WatchSettings, watch_settings
+from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_LOG_LEVEL = "info"
+FEWEST_VOTERS = 3
+"""The size of the smallest voter list that tolerates a failure."""
 _LOG_LEVELS = ("debug", "info", "warning", "error")
 """Those of `system/log.py`, which the hook must not import for each event."""
 
@@ -39,15 +42,17 @@ _VARIABLES = {
 
 
 class ReconcileSettings(NamedTuple):
-    """How `membership/reconcile.py` keeps the electorate in line with the cluster, in seconds.
+    """The settings for automatic changes to the voter list (`membership/policy.py`).
 
-    A `tend_every_s` of 0 turns reconciliation off. If `strike_failed_after_s` is None, failed nodes stay
-    enrolled.
+    A `tend_every_s` of 0 disables them. If `strike_failed_after_s` is None, failed voters stay on the list.
+    The two grace periods apply to replaceable voters only if the user has set them, as `explicit` records.
     """
 
     tend_every_s: float = 20.0
     leave_grace_s: float = 900.0
     strike_failed_after_s: float | None = None
+    max_voters: int = 5
+    explicit: frozenset[str] = frozenset()
 
 
 class Settings(NamedTuple):
@@ -169,12 +174,21 @@ def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[st
     override = variable(environ, "POLITY_TEND")
     if override:
         table = {**table, "tend_every_s": override}
+    max_voters = table.get("max_voters", ReconcileSettings().max_voters)
+    if not isinstance(max_voters, int) or not FEWEST_VOTERS <= max_voters <= MOST_VOTERS:
+        text = f"max_voters must be a whole number from {FEWEST_VOTERS} to {MOST_VOTERS}"
+        raise setting_error(path, "voters.max_voters", text, "write max_voters = 5, without quotes")
     durations = {}
     for key, value in table.items():
+        if key == "max_voters":
+            continue
         source = "POLITY_TEND" if override and key == "tend_every_s" else locate(path, f"voters.{key}")
         durations[key] = duration_setting(source, key, value)
     strike_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
-    return ReconcileSettings(strike_failed_after_s=strike_after_s, **durations)
+    explicit = frozenset(table.keys() & {"leave_grace_s", "strike_failed_after_s"})
+    return ReconcileSettings(
+        strike_failed_after_s=strike_after_s, max_voters=max_voters, explicit=explicit, **durations
+    )
 
 
 def _log_level(name: str, path: str) -> str:

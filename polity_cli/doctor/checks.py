@@ -71,7 +71,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
 def _ask_others(client: Client) -> Iterator[Finding]:
     """The checks that need no disk."""
     with client.session() as session:
-        findings = list(check_electorate(session, False, {}))
+        findings = list(check_electorate(session, False, {}, client.settings.reconcile.max_voters))
         yield from findings
         yield from check_holders(session, has_quorum=_has_quorum(findings))
 
@@ -133,7 +133,9 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     with Client(settings, serf=serf, uses_ledger=False) as client:  # the ledger may be damaged
         client.read_disk(node)
         with client.session() as session:
-            findings = list(check_electorate(session, votes, other_voters(settings, node)))
+            findings = list(
+                check_electorate(session, votes, other_voters(settings, node), settings.reconcile.max_voters)
+            )
             findings += check_notify(settings, session)
     yield from findings
     if ledger := own_ledger(settings, node):

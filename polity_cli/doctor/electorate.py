@@ -16,12 +16,17 @@ from polity_cli.errors import PolityError
 from polity_cli.membership.fault_tolerance import way_to_spare
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.manual import manual_page
+from polity_cli.transport.port import Node
+from polity_cli.transport.spares import spares_in
 
 # The answer of each node's voter, by the node's name.
 Present = dict[str, Page]
 
 _TIMEOUT_S = 5
 """Enough for busy hooks, and a person waits this long if no voter answers."""
+_MANY_VOTERS = 9
+"""Lists of up to this size are a deliberate choice, and still fast."""
 _JOIN = (
     "run `serf join ADDRESS` with the address of another node. If that fails, check that the encryption "
     "keys match and port 7946 (TCP and UDP) is open. To rejoin after each start, set `retry_join` in Serf's "
@@ -29,7 +34,9 @@ _JOIN = (
 )
 
 
-def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes]) -> Iterator[Finding]:
+def check_electorate(
+    session: Session, votes: bool, others: Mapping[str, bytes], max_voters: int
+) -> Iterator[Finding]:
     """Findings about the electorate, and about the place of this node in it if that node `votes`.
 
     `others` maps node names to voter ids, for the ledgers in the state directory that belong to other nodes.
@@ -69,7 +76,8 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         yield Finding(
             "electorate", WARN, text, "to complete the change, run `polity voters sync` on any node"
         )
-    tagged = {m.name for m in members if m.is_live_voter}
+    spares = spares_in(members, electorate)
+    tagged = {m.name for m in members if m.is_live_voter} - spares
     present = roll_call(session, Deadline(_TIMEOUT_S))
     has_quorum = _spare(electorate, present) >= 0
     rolled_back = session.rolled_back
@@ -103,12 +111,33 @@ def check_electorate(session: Session, votes: bool, others: Mapping[str, bytes])
         yield _check_record(electorate, node, present)
     former = [name for name, voter in others.items() if electorate.node_of(voter) == name]
     former = sorted(name for name in former if name not in present and status.get(name) != MemberStatus.ALIVE)
-    if votes and node in present:
+    yield from _check_length(electorate, members, max_voters)
+    if any(member.name == node and member.is_leaving for member in members):
+        text = f"`polity leave` was run on {node}, so it wins no elections"
+        yield Finding("enrolment", WARN, text, "to undo that, restart the polity agent")
+    elif node in spares:
+        yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
+    elif votes and node in present:
         yield from _check_enrolment(electorate, node, present[node].voter, has_quorum, former)
     silent = sorted(tagged - {*present, *rolled_back})
     if silent:
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
+
+
+def _check_length(electorate: Electorate, members: Sequence[Node], max_voters: int) -> Iterator[Finding]:
+    """Show how to trim a very long list, which polity does not do by itself."""
+    listed = {entry.node for entry in electorate.voters}
+    if len(listed) <= max(max_voters, _MANY_VOTERS):
+        return
+    text = f"there are {len(listed)} voters, which makes elections slow; {max_voters} are enough"
+    replaceable = sorted(member.name for member in members if member.auto and member.name in listed)
+    alive = {member.name for member in members if member.status == MemberStatus.ALIVE}
+    surplus = sorted(replaceable, key=lambda name: name not in alive)[max_voters - len(listed) :]
+    advice = f'to remove some, see "Changing the voters" in {manual_page("operations/nodes.md")}'
+    if surplus:
+        advice = f"to turn voters into spares, run `polity voters remove {shell_word(*surplus)}`"
+    yield Finding("voter count", WARN, text, advice)
 
 
 def _answering(electorate: Electorate, present: Present) -> int:

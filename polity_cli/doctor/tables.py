@@ -10,6 +10,7 @@ from polity_cli.config.settings import ReconcileSettings, Settings, namespace_wo
 from polity_cli.consensus.names import composed, invisible_in
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
+from polity_cli.membership.policy import REPLACE_AFTER_S
 from polity_cli.system.locks import is_locked
 from polity_cli.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.watch.webhook import read_secrets
@@ -61,6 +62,9 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
         )
         text = f"voters that left Serf are removed {left}, failed ones {failed}"
         text += ", but a voter is kept if removing it would reduce fault tolerance"
+        text += f". Nodes with `polity agent --vote` are added up to {limits.max_voters} voters"
+        if not limits.explicit:
+            text += f", and are replaced by a spare after {REPLACE_AFTER_S:g} s"
     return Finding("automatic changes", OK, text)
 
 

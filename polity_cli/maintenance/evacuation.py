@@ -221,10 +221,10 @@ class Evacuation:
         return ""
 
 
-def check_none_elected(
-    session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
-) -> None:
-    """Raise StillWorking if a node without a mark holds roles that no drain would move."""
+def elected_roles(
+    session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None = None
+) -> list[str]:
+    """Return the roles that a node holds from `polity elect`, rather than for a running process."""
     view = View(tenures)
     elected = []
     for role, tenure in roles_in(tenures).items():
@@ -232,7 +232,14 @@ def check_none_elected(
             continue
         if not (_is_of_run(session, role, tenure, view.kind_of(role)) or _has_command(session, role, tenure)):
             elected.append(role)
-    if elected:
+    return elected
+
+
+def check_none_elected(
+    session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
+) -> None:
+    """Raise StillWorking if a node without a mark holds roles that no drain would move."""
+    if elected := elected_roles(session, node, tenures, kept):
         raise StillWorking(
             f"{node} {NOT_DRAINED}: it holds elected roles, which do not move automatically: "
             f"{', '.join(elected)}",

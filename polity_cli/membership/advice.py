@@ -19,6 +19,7 @@ def summary(found: VoterList) -> dict[str, object]:
         "is_changing": found.electorate.is_joint,
         "rule": str(found.electorate.current.rule),
         "voters": [row._asdict() for row in found.voters],
+        "spares": list(found.spares),
         "hint": advice_on_voters(found),
     }
 

@@ -53,5 +53,5 @@ def elect_or_found(
     except NotFounded:
         # Imported here to keep the code of founding, needed once per cluster, out of ordinary elections.
         from polity_cli.membership.founding import found  # noqa: PLC0415
-    found(session, default_rule=default_rule, deadline=deadline)
+    found(session, default_rule=default_rule, deadline=deadline, automatic=True)
     return elect()

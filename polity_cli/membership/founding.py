@@ -33,6 +33,7 @@ def found(
     rule: QuorumRule | None = None,
     default_rule: QuorumRule | None = None,
     deadline: Deadline,
+    automatic: bool = False,
 ) -> tuple[Electorate, bool]:
     """Found the polity with all members that have the voters' tag.
 
@@ -55,7 +56,10 @@ def found(
             f"{len(candidates)} nodes have the voter tag, but the maximum is {electorate_codec.MAX_VOTERS}",
             hint="remove the tag from some nodes; they can still hold roles",
         )
-    outcome = found_with(session, [node.name for node in candidates], rule, deadline=deadline)
+    # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
+    names = [node.name for node in candidates]
+    automatic = automatic and not planned and any(node.auto for node in candidates)
+    outcome = found_with(session, names, rule, deadline=deadline, automatic=automatic)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         assert outcome.record is not None
         return outcome.record, True

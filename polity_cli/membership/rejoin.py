@@ -4,8 +4,9 @@ Serf stops retrying a join after its first success, never contacts a node that h
 node after a day. Each node therefore stores the voters' addresses, and tells Serf to join those that it does
 not show as alive:
 
-- A voter that sees a quorum contacts the other voters.
-- A voter without a quorum tries every address that it knows, including those in Serf's own files.
+- A voter that sees a quorum contacts the other voters, except replaceable ones that have left. Their
+  addresses may belong to another Serf cluster by now, and a join would merge the two.
+- A voter or a spare without a quorum tries every address that it knows, including those in Serf's own files.
 - A non-voter does the same, but only while it sees no voter at all, because voters contact each other.
 
 A node that joined while a voter was absent asks the other nodes for that voter's address, because the two may
@@ -25,6 +26,7 @@ from typing import NamedTuple
 from polity_cli.client.local import node_name, stored_electorate
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
+from polity_cli.membership.absences import VoterMemory
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import GOSSIP_PORT, SerfConfig, read_serf_config
 from polity_cli.serf.connection import format_address, parse_address
@@ -34,7 +36,9 @@ from polity_cli.serf.types import Member, Response
 from polity_cli.system import locks
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.threads import run_in_thread
-from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.port import Node
+from polity_cli.transport.serf_queries import VOTER_TAG, node_of
+from polity_cli.transport.spares import spares_in
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import ASKS_ADDRESS, NO, query_name
 from polity_cli.voter.identity import Identity
@@ -87,7 +91,13 @@ class SerfView(NamedTuple):
         )
 
     @property
+    def nodes(self) -> list[Node]:
+        return [node_of(member, self.namespace) for member in self.members]
+
+    @property
     def is_caller(self) -> bool:
+        if self.node in spares_in(self.nodes, self.electorate):
+            return False
         return self.node in self.voters or self.voters.isdisjoint(self.alive)
 
 
@@ -115,6 +125,7 @@ class Rejoiner:
         Identity(state_dir, namespace, self._node).refuse_copy()  # a copy would oust its original
         self._ledger_path = ledger_path(state_dir, namespace, self._node)
         self._file = AddressBook(state_dir, namespace, self._node)
+        self._memory = VoterMemory(state_dir, namespace, self._node)
         self._lock: int | None = None
         self._book: dict[str, str] = {}
         self._asked_s: dict[str, float] = {}
@@ -144,14 +155,15 @@ class Rejoiner:
         """
         view = self.view()
         self._book = updated(self._book, view)
+        avoided = self._avoided(view)
         if view.is_caller:
-            for name in view.enrolled - self._book.keys():
+            for name in view.enrolled - self._book.keys() - avoided:
                 if address := self._ask_for_address(name, view) or self._snapshot.addresses.get(name):
                     self._book[name] = address
         if self._book != self._file.read():
             with suppress(OSError):  # on a full disk, the book in memory still serves
                 self._file.write(self._book)
-        absent = self._absent(view)
+        absent = self._absent(view, avoided)
         if absent:
             logger.debug(
                 "voter list: reconnecting to %s, because Serf shows only %s alive", absent, sorted(view.alive)
@@ -159,12 +171,25 @@ class Rejoiner:
         self._join_any(absent, view.alive.values())
         return bool(absent)
 
-    def _absent(self, view: SerfView) -> list[str]:
+    def _avoided(self, view: SerfView) -> set[str]:
+        """Return the replaceable voters that have left on purpose, unless the quorum needs them."""
+        members = view.nodes
+        replaceable = self._memory.replaceable(members, view.enrolled) & view.enrolled
+        departed = {
+            node.name
+            for node in self._memory.with_forgotten(members, replaceable)
+            if node.is_leaving or node.status in (MemberStatus.LEAVING, MemberStatus.LEFT)
+        }
+        return departed & replaceable if view.has_quorum else set()
+
+    def _absent(self, view: SerfView, avoided: Collection[str]) -> list[str]:
         """Return the addresses to call. Each kind has its own sample, so many nodes hide no voter."""
         if not view.is_caller:
             return []
         alive = view.alive
-        kinds = [[address for name, address in self._book.items() if name not in alive]]
+        kinds = [
+            [address for name, address in self._book.items() if name not in alive and name not in avoided]
+        ]
         if not view.has_quorum and (kinds[0] or view.enrolled or len(alive) == 1):
             # A seed may be a host name, which follows a node to a new address.
             kinds += [

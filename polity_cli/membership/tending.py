@@ -3,22 +3,32 @@
 import random
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
+from math import inf
+from time import time
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.electorate import is_voter
+from polity_cli.client.electorate import fetch_electorate, is_voter, reread_electorate
+from polity_cli.client.founding import known_record
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
-from polity_cli.errors import NotFounded, PolityError, SerfUnreachable
+from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfUnreachable
 from polity_cli.membership.founding import found_if_planned
-from polity_cli.membership.reconcile import reconcile, take_charge
+from polity_cli.membership.observation import ask_about_unknown_voters, observe
+from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
+from polity_cli.membership.reconcile import is_due, reconcile, take_charge
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
+from polity_cli.transport.direct import MEMBERS_CACHE_S
+from polity_cli.transport.spares import NO_CLUSTER, has_live_quorum
 from polity_cli.voter.identity import Identity
+
+_REPEAT_S = MEMBERS_CACHE_S
+"""The first delay before a check is repeated. An earlier check would see the same members."""
 
 
 class MembershipMaintainer:
@@ -34,6 +44,12 @@ class MembershipMaintainer:
         self._members_changed = threading.Event()
         self._reloaded = Stop(stopping)
         """Set, and then replaced, at each reload."""
+        self._check_early = Stop()
+        self._replacement_due = Deadline(inf)
+        self._lock: int | None = None
+        self._has_replaceable = False
+        self._has_fetched = False
+        self._is_at_risk = False
 
     def on_reload(self, settings: Settings) -> None:
         self._settings = settings
@@ -44,6 +60,7 @@ class MembershipMaintainer:
 
     def on_new_members(self) -> None:
         self._members_changed.set()
+        self._check_early.set()
 
     @property
     def _tend_every_s(self) -> float:
@@ -81,41 +98,111 @@ class MembershipMaintainer:
                 self._stopping.wait(RETRY_S)
 
     def reconcile_electorate(self) -> None:
-        """Keep the electorate in line with the cluster, unless this node is a non-voter.
+        """Keep the voter list up to date, unless this node is a non-voter or a spare.
 
-        Each round queries all voters in the Serf cluster, so it also finds and logs voters of another polity.
+        A cluster of permanent voters is checked at regular intervals. Replaceable nodes can come and go
+        faster than that, so with them, each change in Serf's member list starts a check too.
         """
         failures = 0
-        lock = None
+        repeats = 0
+        reloaded = self._reloaded
+        regular = self._next_regular_check()
         while self._wait_until_tending():
-            # The jitter keeps agents that were started together from querying at the same time.
-            if self._reloaded.wait(self._tend_every_s * random.uniform(0.75, 1.25)):
+            early = self._check_early
+            repeat_s = backoff_s(repeats, _REPEAT_S, self._tend_every_s) if repeats else inf
+            Stop(reloaded, early).wait(min(regular.left_s(), repeat_s, self._replacement_due.left_s()))
+            is_regular = not regular.left_s()
+            if is_regular or reloaded.is_set():
+                regular = self._next_regular_check()
+            if reloaded.is_set():
+                reloaded = self._reloaded
                 continue
+            if early.is_set():
+                self._check_early = Stop()
+                repeats = 0
+            self._replacement_due = Deadline(inf)
             try:
                 with self._client.session(self._stopping) as session:
-                    lock = lock or take_charge(session, self._settings.state_dir)
-                    # A new host name now and a new card at the next boot must not add up to a copy.
-                    Identity(self._settings.state_dir, self._settings.namespace, session.node).follow()
-                    votes = is_voter(session)
-                    self._on_votes(votes)
-                    if not votes:
-                        continue
-                    self._reconcile_or_found(session)
+                    is_settled = self._check(session, is_regular=is_regular)
                 failures = 0
             except PolityError as error:
+                is_settled = False
                 failures += 1
                 times = "" if failures == 1 else f" ({failures} failures in a row)"
                 hint = f". {error.hint}" if error.hint else ""
                 logger.warning(
                     "cannot update the voter list%s: %s%s", times, error, hint, extra=occurrence(failures)
                 )
+            # A session may have cached the members before they changed, so always look a second time.
+            repeats = repeats + 1 if early.is_set() or (self._has_replaceable and not is_settled) else 0
 
-    def _reconcile_or_found(self, session: Session) -> None:
-        """Check the electorate once. Without one, found the polity if that is planned. Raises PolityError."""
+    def _next_regular_check(self) -> Deadline:
+        # The jitter keeps agents that were started together from querying at the same time.
+        return Deadline(self._tend_every_s * random.uniform(0.75, 1.25) or inf)
+
+    def _check(self, session: Session, *, is_regular: bool) -> bool:
+        """Check the voter list once. Returns False if a change is still due. Raises PolityError."""
         settings = self._settings
+        self._has_replaceable = any(node.auto for node in session.members())
+        if not is_regular and not self._has_replaceable:
+            return True
+        self._lock = self._lock or take_charge(session, settings.state_dir)
+        if is_regular:
+            # A new host name now and a new card at the next boot must not add up to a copy.
+            Identity(settings.state_dir, settings.namespace, session.node).follow()
         try:
+            self._refresh_voter_list(session)
+            votes = is_voter(session)
+            self._on_votes(votes)
+            # Before the bootstrap, every check would query every node.
+            if not votes or (not is_regular and known_record(session) is None):
+                return True
+            if self._has_replaceable:
+                ask_about_unknown_voters(session, settings.state_dir)
             reconcile(session, settings.reconcile, state_dir=settings.state_dir, wait=self._stopping.wait)
         except NotFounded:
-            electorate = found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S))
-            if electorate:
+            if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
                 logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
+            return True
+        return self._review(session)
+
+    def _refresh_voter_list(self, session: Session) -> None:
+        """Fetch the list if this node may have missed a change, which nobody tells a replaced voter about."""
+        members = session.members()
+        stored = known_record(session)
+        if stored is None:
+            # The tags show whether there is a list to fetch, except in a cluster of permanent voters.
+            is_replaceable = any(node.auto for node in members if node.name == session.node)
+            is_outdated = is_replaceable and any(
+                node.is_live_voter and node.auto != NO_CLUSTER for node in members
+            )
+        else:
+            is_outdated = self._has_replaceable and not (
+                self._has_fetched and has_live_quorum(members, stored)
+            )
+        if is_outdated:
+            self._has_fetched = False
+            with suppress(NoQuorum):  # this node is alone
+                fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
+                self._has_fetched = has_live_quorum(members, session.electorate())
+
+    def _review(self, session: Session) -> bool:
+        """Log the fault tolerance, and schedule the next replacement. Returns False if a change is due."""
+        electorate = reread_electorate(session)
+        facts = observe(session, electorate, self._settings.state_dir, time())
+        absent = sorted(nodes_of(facts.voters) & facts.absent.keys())
+        is_at_risk = bool(absent) and failures_tolerated(facts.voters, facts.responding) == 0
+        if is_at_risk and not self._is_at_risk:
+            logger.warning(
+                "no more voters may fail: %d of %d are needed, and Serf does not show %s alive. Before you "
+                "stop another node, wait for `polity voters --ready --wait`",
+                facts.voters.q,
+                facts.voters.n,
+                ", ".join(absent),
+            )
+        self._is_at_risk = is_at_risk
+        left_s = [
+            REPLACE_AFTER_S - facts.absent[node].seconds for node in absent if node in facts.replaceable
+        ]
+        self._replacement_due = Deadline(min((seconds for seconds in left_s if seconds > 0), default=inf))
+        return not is_due(electorate, facts, self._settings.reconcile)

@@ -6,6 +6,7 @@ in progress, that is completed first, and the requested change is then applied t
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.client.electorate import newest_electorate, rolled_back_voters
@@ -55,7 +56,8 @@ class VoterStatus(NamedTuple):
 class VoterList(NamedTuple):
     """The electorate and the state of its voters.
 
-    `present` has the nodes that answered, with their voter ids.
+    `present` has the nodes that answered, with their voter ids. `spares` are the live replaceable nodes that
+    are not on the list. They are normally not asked.
     """
 
     electorate: Electorate
@@ -64,6 +66,7 @@ class VoterList(NamedTuple):
     may_fail: int
     voters: tuple[VoterStatus, ...]
     present: tuple[tuple[str, bytes], ...] = ()
+    spares: tuple[str, ...] = ()
 
     @property
     def spare(self) -> int:
@@ -128,7 +131,9 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     set_back = rolled_back_voters(session)
     members = session.members()
     status = {node.name: node.status for node in members}
-    non_voters = {node.name for node in members if not node.votes} - {e.node for e in electorate.voters}
+    listed = {e.node for e in electorate.voters}
+    non_voters = {node.name for node in members if node.auto or not node.votes} - listed
+    spares = sorted(node.name for node in members if node.may_be_spare and node.name not in listed)
     old, new = electorate.current, electorate.goal
     voters = [
         VoterStatus(
@@ -155,7 +160,9 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
     may_fail = min(roll.may_fail for roll in electorate.rolls)
-    return VoterList(electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present)
+    return VoterList(
+        electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present, tuple(spares)
+    )
 
 
 def plan(wish: VoterChange, found: VoterList) -> VoterSetPlan:
@@ -163,6 +170,7 @@ def plan(wish: VoterChange, found: VoterList) -> VoterSetPlan:
     electorate = found.electorate
     target = wish.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
+    present |= {entry.voter for entry in wish.enrol if entry.node in found.spares}  # asked separately
     present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
     return VoterSetPlan(
@@ -186,6 +194,8 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Vot
                 f"{name} is not a member of the Serf cluster",
                 hint=f"the members are {', '.join(sorted(members))}",
             )
+        if members[name].is_leaving:
+            raise Unfit(f"{name} is leaving the cluster", hint="to undo that, restart the polity agent there")
         if name not in present and any(row.set_back and row.node == name for row in found.voters):
             raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:
@@ -244,14 +254,27 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> V
     return wish._replace(strike=removal.strike - {new})
 
 
-def wish_to_sync(session: Session, found: VoterList, *, gone: Collection[str]) -> VoterChange:
-    """The wish to enrol every member with the voters' tag that answers, and to remove the nodes `gone`."""
+def wish_to_sync(
+    session: Session, found: VoterList, *, gone: Collection[str], max_voters: int, deadline: Deadline
+) -> VoterChange:
+    """Return the change that adds the tagged members that answer, and removes the nodes `gone`.
+
+    Spares replace the removed nodes, and are otherwise added only up to `max_voters`.
+    """
     members = session.members()
-    tagged = {node.name for node in members if node.is_live_voter} - found.disk_faults.keys()
+    tagged = {node.name for node in members if node.is_live_voter and not node.is_leaving}
+    tagged -= {*found.disk_faults, *found.spares}
     mine = found.electorate
     answering = {
         node: voter for node, voter in found.present if node in tagged and mine.node_of(voter) in (None, node)
     }
+    staying = {entry.node for entry in mine.goal.voters}.difference(gone)
+    for spare in found.spares:
+        if len(staying | answering.keys()) >= max(max_voters, mine.goal.n):
+            break
+        with suppress(Unfit):
+            asked = voter_list(session, deadline=deadline, awaited=[spare])
+            answering[spare] = wish_to_add(session, [spare], asked).enrol[0].voter
     return wish_of(mine.goal, answering=answering, gone=frozenset(gone))
 
 

@@ -19,6 +19,7 @@ from polity_cli.system import files
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import decode, encode
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, ledger_path
+from polity_cli.voter.replaceable import ReplaceableVoters
 from polity_cli.wire.report import NodeReport, WorkReport
 
 _POLL_S = 10.0
@@ -45,6 +46,7 @@ class Inspector:
         self._folder = settings.state_dir
         self._path = file_of(self._folder, settings.namespace, node, "report")
         self._ledger = OwnLedger(ledger_path(self._folder, settings.namespace, node), node, BUSY_TIMEOUT_S)
+        self._replaceable = ReplaceableVoters(self._folder, settings.namespace, node)
         self._load_settings = load_settings
         self._added = added
         with suppress(OSError):
@@ -69,6 +71,7 @@ class Inspector:
             write_error=space.write_error or self._write(),
             config_error=self._config_error(),
             work=tuple(self._added()),
+            replaceable_voters=tuple(sorted(self._replaceable.read())),
         )
 
     def _write(self) -> str:

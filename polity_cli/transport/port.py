@@ -42,6 +42,11 @@ class Node(NamedTuple):
     auto: str = ""
 
     @property
+    def may_be_spare(self) -> bool:
+        """Whether the node is available as a spare, unless it is on the voter list."""
+        return bool(self.auto) and not self.is_leaving and self.status == MemberStatus.ALIVE
+
+    @property
     def is_leaving(self) -> bool:
         """Whether `polity leave` has been run on the node."""
         return self.auto == LEAVING

@@ -14,7 +14,7 @@ from time import monotonic
 from polity_cli.consensus.messages import Announce, AskEnd, Query, Stand
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.streams import Stream
-from polity_cli.serf.types import Done, QueryRecord, Response, StreamClosed, StreamOverflow
+from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.spares import auto_tag
@@ -192,18 +192,20 @@ class SerfNetwork:
 
     def members(self) -> tuple[Node, ...]:
         """Return all nodes that the local agent knows."""
-        self._nodes = tuple(
-            Node(
-                member.name,
-                member.status,
-                member.tags.get(self._namespace) == VOTER_TAG,
-                f"{member.addr}:{member.port}",
-                _count(member.tags.get(expect_tag(self._namespace), "")),
-                member.tags.get(auto_tag(self._namespace), ""),
-            )
-            for member in self._serf.members()
-        )
+        self._nodes = tuple(node_of(member, self._namespace) for member in self._serf.members())
         return self._nodes
+
+
+def node_of(member: Member, namespace: str) -> Node:
+    """Interpret the tags of a Serf member."""
+    return Node(
+        member.name,
+        member.status,
+        member.tags.get(namespace) == VOTER_TAG,
+        f"{member.addr}:{member.port}",
+        _count(member.tags.get(expect_tag(namespace), "")),
+        member.tags.get(auto_tag(namespace), ""),
+    )
 
 
 def expect_tag(namespace: str) -> str:

@@ -13,6 +13,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import files
 from polity_cli.voter.address_book import AddressBook
+from polity_cli.voter.replaceable import ReplaceableVoters
 
 YES = b"yes"
 NO = b"no"
@@ -61,15 +62,26 @@ class Departures:
         if status == MemberStatus.LEFT and name not in self:
             with suppress(FileExistsError):
                 files.create(self._path(name), b"")
-        elif status in (MemberStatus.ALIVE, MemberStatus.FAILED) and name in self:
+        elif status in (MemberStatus.ALIVE, MemberStatus.FAILED):
+            self.forget(name)
+
+    def forget(self, name: str) -> None:
+        """Delete the record of a departure, if there is one. Raises OSError."""
+        if name in self:
             os.unlink(self._path(name))  # works on a full disk too
             files.sync(self._state_dir)
 
     def answer(self, payload: bytes) -> bytes:
         """Return the answer to the query, whose payload is the name of a node."""
         if payload.startswith(ASKS_ADDRESS):
+            name = _text(payload.removeprefix(ASKS_ADDRESS))
+            if (
+                name in self
+                and name in ReplaceableVoters(self._state_dir, self._namespace, self._node).read()
+            ):
+                return NO  # the address may belong to another cluster by now
             book = AddressBook(self._state_dir, self._namespace, self._node).read()
-            return book.get(_text(payload.removeprefix(ASKS_ADDRESS)), "").encode(errors="replace") or NO
+            return book.get(name, "").encode(errors="replace") or NO
         return YES if _text(payload) in self else NO
 
     def _path(self, name: str) -> str:

@@ -264,6 +264,8 @@ class NodeReport(NamedTuple):
     """Whether the agent knows about spares. An older one adds every tagged node to the voter list."""
     is_leaving: bool = False
     """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
+    replaceable_voters: tuple[str, ...] = ()
+    """For nodes that joined after such a voter had died, and so never saw its tags."""
 
     @property
     def disk_fault(self) -> str:

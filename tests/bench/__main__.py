@@ -31,6 +31,7 @@ from polity_cli.serf.types import Ack
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
+from tests.bench.autoscaling import measure_swaps
 from tests.bench.changes import measure_changes
 from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
@@ -73,7 +74,8 @@ _BENCHMARKS = {
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
     "recipes": "failover time of the samples after a power failure (needs root)",
-    "fleet": "a cluster of 100 nodes with five voters",
+    "fleet": "a cluster of 100 nodes with five voters, and the README's setup with 12 and 48",
+    "swaps": "unwanted stops while voters are replaced",
     "status": "`polity status` with 500 roles",
     "notify": "the delay of notifications",
     "pacemaker": "resource use and switchover time, compared with Pacemaker (needs root)",
@@ -106,7 +108,7 @@ def main() -> None:
     )
     parser.add_argument("--nodes", type=int, default=100, metavar="N", help="for fleet and status [100]")
     parser.add_argument("--part", action="append", choices=PARTS, help="for fleet: only this part")
-    parser.add_argument("--spinners", type=int, default=50, metavar="N", help="for crowded [50]")
+    parser.add_argument("--spinners", type=int, metavar="N", help="for crowded [50] and swaps [0]")
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
         parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
@@ -122,6 +124,8 @@ def main() -> None:
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "fleet":
         measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
+    elif options.what == "swaps":
+        measure_swaps(report, 6 if options.quick else 20, options.spinners or 0)
     elif options.what == "status":
         measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "notify":
@@ -129,7 +133,9 @@ def main() -> None:
     elif options.what == "pacemaker":
         measure_beside_pacemaker(report, *((30, 3) if options.quick else (120, 10)))
     elif options.what == "crowded":
-        measure_crowded_machine(report, 10 if options.quick else 600, options.spinners)
+        measure_crowded_machine(
+            report, 10 if options.quick else 600, 50 if options.spinners is None else options.spinners
+        )
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
     elif options.what == "idle":

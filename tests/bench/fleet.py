@@ -9,9 +9,10 @@ import time
 from itertools import accumulate, chain, zip_longest
 from statistics import mean
 
+from tests.bench.autoscaling import measure_growth
 from tests.bench.nodes import VOTERS, fleet, wait
 
-PARTS = ("cost", "takeover", "cron", "seats", "start")
+PARTS = ("cost", "takeover", "cron", "seats", "start", "readme")
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -28,6 +29,10 @@ _SERVICE = (
 
 def measure_fleet(report, size, parts, is_quick):
     """A count of costs spans one round of the agents' checks, unless it `is_quick`."""
+    if "readme" in parts:
+        measure_growth(report, 3 if is_quick else 10)
+        if len(parts) == 1:
+            return
     window_s = 5 if is_quick else 20
     with fleet() as nodes:
         for step in [*(step for step in _SIZES if step < size and "cost" in parts), size]:

@@ -141,6 +141,9 @@ class Fleet:
                 usage[node][f"{kind} MB"] = sum(_field(pid, "status", "VmRSS") for pid in pids) / 1024
         return usage
 
+    def agents_cpu_s(self):
+        return sum(_processor_s(node.voter_pid) for node in self.nodes)
+
     def _processes(self, node):
         run = list(family(self.runs[node].pid)) if node in self.runs else []
         return {"agent": [node.voter_pid], "serf": [node.serf_pid], "run": run}

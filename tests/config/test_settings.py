@@ -285,13 +285,15 @@ def test_the_hint_for_a_wrong_type_is_valid_toml(tmp_path: Path) -> None:
 def test_the_table_voters_has_the_settings_of_the_reconciliation(tmp_path: Path) -> None:
     assert load_text(tmp_path, "").reconcile == settings.ReconcileSettings(20.0, 900.0, None)
     text = "[voters]\ntend_every_s = 5\nleave_grace_s = 60.5\nstrike_failed_after_s = 86400\n"
-    assert load_text(tmp_path, text).reconcile == settings.ReconcileSettings(5, 60.5, 86400)
+    assert load_text(tmp_path, text).reconcile == settings.ReconcileSettings(
+        5, 60.5, 86400, explicit={"leave_grace_s", "strike_failed_after_s"}
+    )
 
 
 def test_polity_tend_overrides_the_table(write: Path) -> None:
     write.write_text("[voters]\ntend_every_s = 5\nleave_grace_s = 60\n")
     loaded = settings.load(config=str(write), environ={"POLITY_TEND": "0"})
-    assert loaded.reconcile == settings.ReconcileSettings(0.0, 60)
+    assert loaded.reconcile == settings.ReconcileSettings(0.0, 60, explicit={"leave_grace_s"})
 
 
 @pytest.mark.parametrize(
@@ -326,7 +328,9 @@ def test_an_empty_polity_tend_counts_as_unset_and_0_means_never_for_both(tmp_pat
     path = tmp_path / "polity.toml"
     path.write_text('[voters]\ntend_every_s = 0\nstrike_failed_after_s = 0\nleave_grace_s = "10 min"')
     loaded = settings.load(config=str(path), environ={"POLITY_TEND": ""})
-    assert loaded.reconcile == settings.ReconcileSettings(0, 600, None)
+    assert loaded.reconcile == settings.ReconcileSettings(
+        0, 600, None, explicit={"leave_grace_s", "strike_failed_after_s"}
+    )
 
 
 def test_the_hook_ignores_the_table_voters(tmp_path: Path) -> None:

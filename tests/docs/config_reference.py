@@ -183,10 +183,18 @@ TABLES = {
                 "also the [attempts to reconnect to absent "
                 "voters](cluster.md#reconnecting-after-an-outage)."
             ),
-            "leave_grace_s": "The minimum time before a voter that has left Serf gracefully is removed.",
+            "leave_grace_s": (
+                "The minimum time before a voter that has left Serf gracefully is removed. If you set this "
+                "or the next key, it also overrides the [times for replaceable "
+                "voters](cluster.md#replaceable-voters)."
+            ),
             "strike_failed_after_s": (
                 "The minimum time before a failed voter is removed; 0 means never. During a long network "
                 "partition, this also removes the voters on the smaller side."
+            ),
+            "max_voters": (
+                "Nodes with `polity agent --vote` are added until there are this many voters, from 3 to 100. "
+                "Lowering it does not remove any."
             ),
         },
     ),

@@ -122,6 +122,7 @@ _ELECTORATE = (
     Key("population", "count"),
     Key("may_fail", "count", "how many of the answering voters may still fail"),
     Key("voters", "[voter]", "the voters, and any other nodes that are set up to vote and answer"),
+    Key("spares", "[text]", "the live nodes that can replace a voter"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
     _more("has_quorum", "yes/no"),
     _more(
@@ -409,6 +410,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("node", "text"),
         Key("has_heartbeat", "yes/no", "whether the heartbeat's URL was called too"),
         Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
+    ),
+    "leave": (
+        Key("outcome", "left"),
+        Key("node", "text", "the node that has left"),
+        Key("released", "[text]", "the elected roles that it released"),
+        Key("was_voter", "yes/no", "whether it gave up a vote"),
+        _SECONDS,
     ),
     "undrain": (
         Key("outcome", "undrained"),

@@ -61,11 +61,11 @@ def test_the_commented_configuration_is_valid_and_fits_the_service(tmp_path: Pat
     assert text.count("\n# [") == 6
     assert every.http is not None
     assert every.direct == DirectSettings()
-    assert every.reconcile == ReconcileSettings()
+    assert every.reconcile == ReconcileSettings(explicit={"leave_grace_s", "strike_failed_after_s"})
     assert every.watch is not None
     keys = (
         *DirectSettings._fields,
-        *ReconcileSettings._fields,
+        *ReconcileSettings._fields[:-1],
         *FailoverPolicy._fields[:-1],
         *WatchSettings._fields,
     )

@@ -15,7 +15,7 @@ from tests.simulator.memory_ledger import MemoryLedger
 def findings(cluster, node, others=None, forgotten=()):
     """The findings on a node, by check. Its Serf has forgotten some nodes."""
     cluster.status |= dict.fromkeys(forgotten)
-    return {found.check: found for found in check_electorate(cluster.session(node), True, others or {})}
+    return {found.check: found for found in check_electorate(cluster.session(node), True, others or {}, 5)}
 
 
 def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others(simulated):

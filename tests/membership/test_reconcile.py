@@ -13,7 +13,10 @@ from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.devcluster import wait_for
-from polity_cli.membership.reconcile import Absences, is_due, reconcile
+from polity_cli.membership.absences import Absences
+from polity_cli.membership.observation import assumed_facts
+from polity_cli.membership.policy import Absence, next_change
+from polity_cli.membership.reconcile import is_due, reconcile
 from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
@@ -32,7 +35,16 @@ def due(
     me: tuple[str, bytes] = ("n1", voter_id(1)),
     gone: frozenset[str] = NOBODY,
 ) -> bool:
-    return is_due(electorate, (*ALIVE, *more), *me, gone)
+    facts = assumed_facts(electorate.goal, (*ALIVE, *more), dict([me]))
+    facts = facts._replace(absent=dict.fromkeys(gone, Absence("left", 900.0)))
+    return is_due(electorate, facts, ReconcileSettings())
+
+
+def over(absences, limits, now_s):
+    """Return the absent voters that are removed when enough new nodes are available."""
+    members = [Node(f"n{n}", "alive", True) for n in (1, 4, 5)]
+    facts = assumed_facts(roll(1, 2, 3), members, {})._replace(absent=absences.at(now_s))
+    return next_change(facts, limits).strike
 
 
 def test_nothing_is_due_if_the_electorate_matches() -> None:
@@ -74,27 +86,27 @@ def test_an_absence_starts_when_it_is_first_seen_and_ends_with_the_return() -> N
     upkeep = ReconcileSettings(leave_grace_s=100.0)
     left, back = Node("n3", "left", True), Node("n3", "alive", True)
     seen = Absences().updated([left], 1000.0)
-    assert seen.over(upkeep, 1099.0) == NOBODY
+    assert over(seen, upkeep, 1099.0) == NOBODY
     assert seen.updated([left], 1050.0) == seen
-    assert seen.over(upkeep, 1100.0) == {"n3"}
+    assert over(seen, upkeep, 1100.0) == {"n3"}
     again = seen.updated([back], 1060.0).updated([left], 1070.0)
-    assert again.over(upkeep, 1169.0) == NOBODY
-    assert again.over(upkeep, 1170.0) == {"n3"}
+    assert over(again, upkeep, 1169.0) == NOBODY
+    assert over(again, upkeep, 1170.0) == {"n3"}
 
 
 def test_setting_the_clock_back_restarts_the_grace_period() -> None:
     left = Node("n3", "left", True)
     seen = Absences().updated([left], 1000.0).updated([left], 500.0)
-    assert seen.over(ReconcileSettings(leave_grace_s=100.0), 599.0) == NOBODY
-    assert seen.over(ReconcileSettings(leave_grace_s=100.0), 600.0) == {"n3"}
+    assert over(seen, ReconcileSettings(leave_grace_s=100.0), 599.0) == NOBODY
+    assert over(seen, ReconcileSettings(leave_grace_s=100.0), 600.0) == {"n3"}
 
 
 def test_failed_nodes_stay_unless_a_limit_is_set() -> None:
     seen = Absences().updated([Node("n3", "failed", True)], 0.0)
-    assert seen.over(ReconcileSettings(), 1e9) == NOBODY
-    assert seen.over(ReconcileSettings(strike_failed_after_s=60.0), 60.0) == {"n3"}
+    assert over(seen, ReconcileSettings(), 1e9) == NOBODY
+    assert over(seen, ReconcileSettings(strike_failed_after_s=60.0), 60.0) == {"n3"}
     left = seen.updated([Node("n3", "left", True)], 50.0)
-    assert left.over(ReconcileSettings(strike_failed_after_s=60.0, leave_grace_s=60.0), 100.0) == NOBODY
+    assert over(left, ReconcileSettings(strike_failed_after_s=60.0, leave_grace_s=60.0), 100.0) == NOBODY
 
 
 def test_a_grace_period_restarts_after_a_long_time_without_a_check():
@@ -102,8 +114,8 @@ def test_a_grace_period_restarts_after_a_long_time_without_a_check():
     absent = [Node("n2", "failed", True), Node("n3", "left", True)]
     seen = Absences().updated(absent, 0.0)
     assert seen.after(20.0) == seen
-    assert (seen.may_return(limits, 99.0), seen.may_return(limits, 100.0)) == ({"n3"}, NOBODY)
-    assert seen.after(86400.0).updated(absent, 86400.0).over(limits, 86400.0) == {"n2"}
+    assert (over(seen, limits, 99.0), over(seen, limits, 100.0)) == (NOBODY, {"n2", "n3"})
+    assert over(seen.after(86400.0).updated(absent, 86400.0), limits, 86400.0) == {"n2"}
 
 
 # On real agents

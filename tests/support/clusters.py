@@ -29,7 +29,8 @@ def wait_until_voting(nodes: Sequence[DevNode]) -> None:
     """Waits for the first start of these nodes' agents, so that it uses up no time limit of a command."""
 
     def is_starting(node: DevNode) -> bool:
-        ready = "serving as" if node.settings.voters == "non-voter" else "voting as"
+        is_non_voter = node.settings.voters == "non-voter" and "--vote" not in node.settings.agent_command
+        ready = "serving as" if is_non_voter else "voting as"
         return node.voter_pid is not None and ready not in node.voter_log.read_text(errors="replace")
 
     wait_for(lambda: not any(map(is_starting, nodes)), 60, "the agents to vote")

@@ -41,7 +41,7 @@ class FakeSerf:
                     for name, tags in self.tags_of.items()
                 ]
 
-            def tags(_, tags):
+            def tags(_, tags, delete=()):
                 self.tags_of[node].update(tags)
 
             def event(_, name, payload):

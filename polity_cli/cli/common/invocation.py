@@ -26,6 +26,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
+from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_blocked_hook, explain_stopped_agent
 from polity_cli.config.settings import Settings
@@ -177,6 +178,7 @@ class Invocation:
         code = None
         error = answer.error
         if error is not None and self._session is not None:
+            explain_lost_majority(self._session, error)
             explain_blocked_hook(self._session, error)
             if not self.interruption.signal:
                 explain_stopped_agent(self._session, error)

@@ -60,7 +60,8 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
 def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Remove nodes from the voter list. They stop voting, but keep the roles that they hold.
 
-    First remove the Serf tag polity=voter from these nodes, or polity adds them again automatically.
+    First remove the Serf tag polity=voter from these nodes, or polity adds them again automatically. A node
+    that runs `polity agent --vote` becomes a spare instead, and is added again only when it is needed.
     """
     with open_invocation("voters remove", options) as invocation:
         status = _ask_voters(invocation)
@@ -118,13 +119,19 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
 
     The command adds all reachable nodes that have the Serf tag polity=voter, and removes nodes that have left
     Serf. Failed nodes stay on the list, because they may come back. To remove one, use `polity voters
-    remove`.
+    remove`. Nodes that run `polity agent --vote` are added only up to the setting max_voters.
     """
     with open_invocation("voters sync", options) as invocation:
         status = _ask_voters(invocation)
         names = [voter.node for voter in status.electorate.voters]
         gone = nodes_that_left(invocation.session, names, invocation.settings.state_dir)
-        wish = voters.wish_to_sync(invocation.session, status, gone=gone)
+        wish = voters.wish_to_sync(
+            invocation.session,
+            status,
+            gone=gone,
+            max_voters=invocation.settings.reconcile.max_voters,
+            deadline=invocation.deadline,
+        )
         return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
 
 
@@ -162,6 +169,12 @@ def _change(
             f"Remove the voter tag from Serf on {', '.join(still_tagged)}, or polity will undo this removal "
             "automatically."
         )
+    elif electorate.current.n < invocation.settings.reconcile.max_voters:
+        spares = sorted(node.name for node in session.members() if node.may_be_spare and node.name in removed)
+        if spares:
+            note = (
+                f"Run `polity leave` on {', '.join(spares)}, or polity will undo this removal automatically."
+            )
     data = _data(outcome, plan, electorate, carried, invocation.seconds())
     return Answer(data, _describe_change(electorate, plan, outcome, carried), note=note)
 

@@ -18,34 +18,43 @@ from polity_cli.cli.membership.rescue import rescue
 from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.errors import NoQuorum, Unfit
+from polity_cli.errors import NoQuorum, StillWorking, Unfit
 from polity_cli.membership.advice import summary
+from polity_cli.membership.readiness import check_readiness
 from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
+
+_READY_RETRY_S = 0.5
+"""Most changes to the voter list take less than this."""
 
 
 @click.group(
     cls=CommandGroup,
     short_help="Show the voters, which of them answer, and how many may fail.",
-    exits=(2, 5, 7, 8, 130),
+    exits=(2, 3, 5, 7, 8, 130),
+    meanings={3: "with --ready: the loss of one node could end the quorum"},
     example="polity voters",
     invoke_without_command=True,
 )
 @click.option("--watch", is_flag=True, help="Print the table again after each change, until interrupted.")
+@click.option(
+    "--ready", is_flag=True, help="Succeed only if any one node may be lost. With --wait, wait until then."
+)
 @with_options
 @click.pass_context
-def voters(context: click.Context, watch: bool, options: Options) -> int:
+def voters(context: click.Context, watch: bool, ready: bool, options: Options) -> int:
     """Show the voters, which of them answer, the quorum, and how many more voters may fail.
 
     Voters are the nodes that decide elections, and the quorum is the number of votes that a decision needs.
     Each line shows a node, its status in Serf, and whether it answers. Nodes that are set up to vote but are
-    not on the voter list are also shown; their votes do not count. While the list is changing, the table
+    not on the voter list, such as spares, are also shown. While the list is changing, the table
     shows which voters are joining and leaving, and each decision needs a quorum of both the old and the new
     voters.
 
     The command exits with status 0 even if there is no quorum (see `has_quorum` with --json), and with status
-    5 if no voter answers.
+    5 if no voter answers. In a rolling deployment, run `polity voters --ready --wait` before you stop each
+    node.
     """
     if context.invoked_subcommand is not None:
         if any(
@@ -54,8 +63,12 @@ def voters(context: click.Context, watch: bool, options: Options) -> int:
         ):
             raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
         return 0  # click runs the subcommand next, and returns its exit code
+    if watch and ready:
+        raise click.UsageError("--watch and --ready cannot be used together")
     with open_invocation("voters", options) as invocation:
         invocation.connect(warn_of_rollbacks=False)  # the table shows them
+        if ready:
+            return invocation.report(_await_readiness(invocation))
         poll = partial(_ask_voters, invocation)
         return print_changes(invocation, poll) if watch else invocation.report(poll())
 
@@ -75,6 +88,31 @@ for command in (
 def _ask_voters(invocation: Invocation) -> Answer:
     invocation.restart_clock()  # with --watch, each poll has the full time limit
     status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
+    return _answer(invocation, status)
+
+
+def _await_readiness(invocation: Invocation) -> Answer:
+    session = invocation.session
+
+    def check() -> tuple[VoterList, str]:
+        status = voter_list(session, deadline=invocation.deadline)
+        return status, check_readiness(session, status, invocation.deadline)
+
+    status, reason = invocation.with_retries(check)
+    # A check that the deadline cuts short would report healthy voters as missing.
+    while reason and invocation.options.wait and invocation.deadline.left_s() > _READY_RETRY_S + ANSWER_S:
+        if session.stop.wait(_READY_RETRY_S):
+            break
+        status, reason = invocation.with_retries(check)
+    answer = _answer(invocation, status)
+    if not reason:
+        return answer._replace(text="ready: any one node may be lost", note="")
+    hint = "do not stop another node yet. " + (answer.note or "Run `polity voters --ready --wait`.")
+    error = StillWorking(f"the cluster is not ready to lose a node: {reason}", hint=hint)
+    return Answer(answer.data, error=error)
+
+
+def _answer(invocation: Invocation, status: VoterList) -> Answer:
     data = summary(status)
     # Monitors poll this command, and with hooks each further query starts a process on every node.
     drained = _drained(invocation.session) if status.spare >= 0 and invocation.session.has_agent else None
@@ -133,6 +171,8 @@ def voter_table(status: VoterList) -> str:
         state = f"NO QUORUM: {answering}; a quorum of both the old and the new voters is needed"
     else:
         state = f"NO QUORUM: {answering}, {status.quorum} are needed"
+    if status.spares:
+        rows.append(f"{counted(len(status.spares), 'spare')}: {', '.join(map(printable, status.spares))}")
     return "\n".join([head, *rows, state])
 
 

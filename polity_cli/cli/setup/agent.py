@@ -16,7 +16,7 @@ from polity_cli.system import reload_socket
     exits=(2, 7, 8),
     example="polity agent --vote &",
 )
-@click.option("--vote", is_flag=True, help="Make this node a voter, without changing Serf's configuration.")
+@click.option("--vote", is_flag=True, help="Let this node vote, without changing Serf's configuration.")
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
     "--reload",
@@ -31,6 +31,8 @@ def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
     needs neither root nor systemd. The option sets the Serf tag polity=voter, and restores it when Serf
     restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
     Always start the agent as the same user, because it stores its votes in that user's state directory.
+
+    Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 
     The agent also adds and removes voters as the cluster changes, reports changes as configured in the
     [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is

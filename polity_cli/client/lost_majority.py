@@ -1,0 +1,42 @@
+"""Points to the recovery procedure when retrying is unlikely to restore the quorum."""
+
+from polity_cli.client.session import Session
+from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.serf.member_status import MemberStatus
+
+_RECOVERY = (
+    "retrying will not help unless they return with their ledgers (records of votes). If they are gone for "
+    "good, follow the recovery procedure in `polity voters rescue --help`"
+)
+
+
+def explain_lost_majority(session: Session, error: PolityError) -> None:
+    """Extend the hint if too many voters have left, lost their ledgers or been terminated.
+
+    A permanent voter that has only failed does not count, because it is probably partitioned or rebooting.
+    """
+    electorate = session.records.current
+    if not isinstance(error, NoQuorum | OutcomeUnknown) or electorate is None or _RECOVERY in error.hint:
+        return
+    members = {node.name: node for node in session.last_members}
+    # A new node never hears of the members that were gone before it joined.
+    has_new_peers = any(node.auto and node.name != session.node for node in members.values())
+    lost = {}
+    for entry in electorate.voters:
+        member = members.get(entry.node)
+        if entry.node in session.voters.voter_ids:
+            if session.voters.voter_ids[entry.node] != entry.voter:
+                lost[entry] = "has lost its ledger"
+        elif member is None:
+            if has_new_peers:
+                lost[entry] = "is unknown to Serf"
+        elif member.status == MemberStatus.LEFT:
+            lost[entry] = "has left Serf"
+        elif member.status == MemberStatus.FAILED and member.auto:
+            lost[entry] = "is down or partitioned"
+    if electorate.is_quorum({entry.voter for entry in electorate.voters if entry not in lost}):
+        return
+    causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
+    advice = f"too many voters are gone ({causes}), so {_RECOVERY}"
+    # An unknown outcome keeps its warning, because the operation can still take effect if they return.
+    error.hint = advice + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")

@@ -1,0 +1,131 @@
+"""Collects the facts from which `policy.py` decides how the voter list changes.
+
+Every voter regularly takes a look that needs no queries. Only the node whose turn it is to make a change
+verifies those facts, because each query may start a hook on every node.
+"""
+
+from collections.abc import Collection
+
+from polity_cli.client import own_voter
+from polity_cli.client.departures import has_left
+from polity_cli.client.drains import is_drained, seems_drained
+from polity_cli.client.electorate import identify
+from polity_cli.client.founding import is_automatic
+from polity_cli.client.reports import alive_nodes, read_reports
+from polity_cli.client.session import Session
+from polity_cli.config.settings import ReconcileSettings
+from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.consensus.enrolment import VoterChange
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.membership.absences import VoterMemory
+from polity_cli.membership.policy import Absence, VoterFacts, next_change, nodes_of
+from polity_cli.membership.voters import VoterList
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import Node
+
+
+def observe(session: Session, electorate: Electorate, state_dir: str, now_s: float) -> VoterFacts:
+    """Return the facts according to Serf and this node's files. Every live node is assumed to respond."""
+    members = session.members()
+    listed = {entry.node for entry in electorate.voters}
+    memory = VoterMemory(state_dir, session.namespace, session.node)
+    absent = memory.absences(members, listed, now_s).at(now_s)
+    own = own_voter.identity(session)
+    facts = assumed_facts(electorate.goal, members, {session.node: own.voter} if own else {})
+    may_change = (listed & absent.keys()) | (set(facts.candidates) - listed)
+    return facts._replace(
+        absent=absent,
+        replaceable=memory.replaceable(members, listed),
+        drained=frozenset(node for node in may_change if seems_drained(session, node)),
+        may_trim=electorate.epoch == 1 and is_automatic(electorate.polity),
+    )
+
+
+def ask_about_unknown_voters(session: Session, state_dir: str) -> None:
+    """Ask the other voters whether those that Serf does not know are replaceable, and remember the answer.
+
+    Otherwise a dead voter would become permanent once all nodes that saw it alive have been replaced.
+    """
+    members = session.members()
+    listed = {entry.node for entry in session.electorate().voters}
+    memory = VoterMemory(state_dir, session.namespace, session.node)
+    if unknown := listed - {node.name for node in members} - memory.replaceable(members, listed):
+        reports = read_reports(session, listed.intersection(alive_nodes(session)), roles=())
+        reported = {node for report in reports.values() for node in report.replaceable_voters}
+        memory.replaceable(members, listed, reported & unknown)
+
+
+def assumed_facts(voters: VoterSet, members: Collection[Node], known_ids: dict[str, bytes]) -> VoterFacts:
+    """Return the facts that Serf's member list shows. A node's name stands in for an unknown voter ID."""
+    ids = {entry.node: entry.voter for entry in voters.voters} | known_ids
+    alive = [node for node in members if node.status == MemberStatus.ALIVE]
+    return VoterFacts(
+        voters,
+        responding={node.name: ids.get(node.name, node.name.encode(errors="replace")) for node in alive},
+        candidates=sorted(node.name for node in alive if node.votes or node.auto),
+        absent={},
+        leaving=frozenset(node.name for node in members if node.is_leaving),
+    )
+
+
+def verified_change(
+    session: Session, facts: VoterFacts, found: VoterList, settings: ReconcileSettings, deadline: Deadline
+) -> VoterChange | None:
+    """Return the change that is due, after checking each node that it affects. Raises PolityError.
+
+    `facts` come from `observe`, and `found` shows which voters really respond.
+    """
+    responding = {node: voter for node, voter in found.present if node not in found.disk_faults}
+    unasked = {node: facts.responding[node] for node in found.spares if node in facts.responding}
+    facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
+    checked: set[str] = set()
+    while change := next_change(facts, settings):
+        added = {entry.node for entry in change.enrol} & facts.replaceable
+        unchecked = (added | change.strike) - checked
+        if not unchecked:
+            break
+        checked |= unchecked
+        for node in sorted(unchecked):
+            if is_drained(session, node, deadline):
+                facts = facts._replace(drained=facts.drained | {node})
+            elif node in added and node not in responding:
+                facts = _with_identity(session, facts, node, found.electorate, deadline)
+            elif node not in facts.replaceable and _is_departure_in_doubt(session, node, facts.absent[node]):
+                facts = facts._replace(absent={**facts.absent, node: Absence(MemberStatus.FAILED, 0.0)})
+    return change
+
+
+def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> VoterFacts:
+    """Add what the agents report about themselves, which is more recent than their tags."""
+    if not facts.replaceable:
+        return facts
+    reports = read_reports(session, facts.candidates, roles=(), deadline=deadline)
+    spares = facts.replaceable - nodes_of(facts.voters)
+    unusable = {node for node, report in reports.items() if report.disk_fault or report.shutdown} & spares
+    candidates = [node for node in facts.candidates if node not in unusable]
+    return facts._replace(
+        # A spare without a report is tried last. It may still respond through Serf.
+        candidates=sorted(candidates, key=lambda node: node not in reports),
+        leaving=facts.leaving | {node for node, report in reports.items() if report.is_leaving},
+        may_trim=facts.may_trim and all(report.keeps_spares for report in reports.values()),
+    )
+
+
+def _with_identity(
+    session: Session, facts: VoterFacts, spare: str, electorate: Electorate, deadline: Deadline
+) -> VoterFacts:
+    responding = {node: voter for node, voter in facts.responding.items() if node != spare}
+    page = identify(session, spare, deadline)
+    if page is not None and page.polity in (NO_POLITY, electorate.polity):
+        responding[spare] = page.voter
+    return facts._replace(responding=responding)
+
+
+def _is_departure_in_doubt(session: Session, node: str, absence: Absence) -> bool:
+    return absence.status == MemberStatus.LEFT and not is_departure_confirmed(session, node)
+
+
+def is_departure_confirmed(session: Session, node: str) -> bool:
+    """Return False if Serf has forgotten a node that left, unless a quorum confirms that it is still away."""
+    return any(member.name == node for member in session.members()) or has_left(session, node)

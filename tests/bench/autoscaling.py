@@ -1,0 +1,98 @@
+"""Measures the README's setup, in which every node runs `polity agent --vote`."""
+
+import sys
+import time
+from contextlib import closing, contextmanager
+from itertools import pairwise
+from subprocess import DEVNULL
+
+from polity_cli.devcluster import DevCluster
+from polity_cli.devcluster.children import Children
+from tests.bench.nodes import VOTERS, Fleet, await_calm, wait
+from tests.cluster.autoscaling import CRON_LINE, OPTIONS, voters_of, wait_for_agents
+from tests.cluster.commands import NO, OK, ask_all
+
+_SIZES = 12, 48
+_SWAP_EVERY_S = 3
+_LOCK_LOOP = 'while :; do polity run lock --wait --lease 3 -- sleep 0.3; echo $? $(date +%s.%N) >>"$0"; done'
+
+
+@contextmanager
+def _group(size):
+    """Yield a cluster that an election has bootstrapped with all its nodes, once it has been trimmed."""
+    with DevCluster(VOTERS, log_level="warn", **OPTIONS) as cluster, closing(Children()) as children:
+        for _ in range(size - VOTERS):
+            await_calm()
+            cluster.add_node()
+        wait_for_agents(cluster)
+        first = cluster.nodes[0].polity("elect", "first", "--timeout", "50")
+        assert first.returncode == OK, first.stderr
+        wait(lambda: all(len(voters_of(node)) == VOTERS for node in cluster.nodes), "the list to be trimmed")
+        wait_for_agents(cluster, "[0-9a-f]{8}")
+        with closing(Fleet(cluster, children)) as nodes:
+            yield nodes, children
+
+
+def measure_growth(report, rounds):
+    """In each round, all nodes run the README's cron line at once for a vacant role."""
+    costs = []
+    for size in _SIZES:
+        with _group(size) as (nodes, _):
+            time.sleep(20)  # the connections of the bootstrap close when they are idle
+            before_s = nodes.agents_cpu_s()
+            wrong = 0
+            for _ in range(rounds):
+                codes = sorted(answer.code for answer in ask_all(nodes.nodes, *CRON_LINE))
+                wrong += codes != [OK] + [NO] * (size - 1)
+                nodes.nodes[0].polity("recall", "report")
+            cpu_ms = 1000 * (nodes.agents_cpu_s() - before_s) / rounds
+            connections = sum(usage["connections"] for usage in nodes.usage(0.1).values()) / 2
+        detail = f"{connections:.0f} connections; the agents use {cpu_ms:.0f} ms of CPU time per round"
+        report.at_most(f"{size} nodes with --vote: rounds without exactly one winner", wrong, 0, "", detail)
+        costs.append((connections / size, cpu_ms / size))
+    for what, small, large in zip(("connections", "CPU time"), *costs, strict=True):
+        report.at_most(f"{what} per node, {_SIZES[1]} nodes to {_SIZES[0]}", large / small, 1.5, "x")
+
+
+def measure_swaps(report, swaps, spinners):
+    """Every second voter is killed before it is replaced. The control does the same with --dry-run."""
+    with _group(VOTERS + 1) as (nodes, children):
+        workers = nodes.nodes[:3]
+        for node in workers:
+            nodes.run(
+                node, "web", "--wait", "--lease", "3", script="echo started >>service; exec sleep infinity"
+            )
+            loop = ["sh", "-c", _LOCK_LOOP, str(nodes.cluster.folder / "locks")]
+            children.spawn(loop, env=node.env, stdout=DEVNULL, stderr=DEVNULL)
+        wait(lambda: nodes.lines("service") and nodes.lines("locks"), "the service and the locks")
+        for _ in range(spinners):
+            children.spawn(["sh", "-c", "while :; do :; done"], env=node.env, stdout=DEVNULL, stderr=DEVNULL)
+        for name, options in (("control", ["--dry-run"]), (f"{swaps} swaps", [])):
+            starts = len(nodes.lines("service"))
+            earlier_locks = len(nodes.lines("locks"))
+            for number in range(swaps):
+                _swap(nodes, number, options)
+            locks = nodes.lines("locks")[earlier_locks - 1 :]
+            ends_s = [*(float(at) for _, at in locks), time.time()]
+            gap_s = max(later - earlier for earlier, later in pairwise(ends_s))
+            report.at_most(f"{name}: service restarts", len(nodes.lines("service")) - starts, 0, "")
+            failed = sum(code != "0" for code, _ in locks[1:])
+            detail = f"of {len(locks) - 1}; the longest time between two was {gap_s:.1f} s"
+            report.at_most(f"{name}: failed commands under the lock", failed, 0, "", detail)
+            print(*nodes.new_lines("run.log"), sep="\n", file=sys.stderr)
+
+
+def _swap(nodes, number, options):
+    """Replace a voter on a node that runs the service or a standby, or kill and replace another one."""
+    first = nodes.nodes[0]
+    listed = wait(lambda: voters_of(first), "a stable voter list")
+    (spare,) = (node for node in nodes.nodes if node.name not in listed)
+    kills = number % 2
+    choices = [node for node in (nodes.nodes[3:] if kills else nodes.nodes[:3]) if node is not spare]
+    old = choices[number // 2 % len(choices)]
+    if kills:
+        old.kill_voter()
+    command = "voters", "replace", old.name, spare.name, *options
+    wait(lambda: first.polity(*command, timeout_s=90).returncode == OK, f"{spare.name} to be added")
+    old.start_voter()
+    time.sleep(_SWAP_EVERY_S)

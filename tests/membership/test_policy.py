@@ -1,0 +1,161 @@
+"""Which change to the voter list is due in each situation."""
+
+import random
+
+import pytest
+
+from polity_cli.config.settings import ReconcileSettings, load
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.errors import BadConfiguration
+from polity_cli.membership.absences import VoterMemory
+from polity_cli.membership.policy import Absence, VoterFacts, next_change
+from polity_cli.membership.readiness import why_not_ready
+from polity_cli.transport.port import Node
+from tests.simulation.voter_list import released_policy
+from tests.simulator.cluster import roll
+from tests.simulator.electorates import POLITY, voter_id
+
+DEFAULTS = ReconcileSettings()
+
+
+def names(digits):
+    return frozenset(f"n{digit}" for digit in digits)
+
+
+def facts_of(
+    listed,
+    alive,
+    *,
+    gone_s=10,
+    status="failed",
+    min_votes=2,
+    permanent="",
+    leaving="",
+    drained="",
+    trim=False,
+):
+    """Each string has one digit per node."""
+    return VoterFacts(
+        roll(*map(int, listed), rule=QuorumPercentage(0.5, min_votes)),
+        responding={f"n{digit}": voter_id(int(digit)) for digit in alive},
+        candidates=sorted(names(alive)),
+        absent=dict.fromkeys(names(listed) - names(alive), Absence(status, gone_s)),
+        replaceable=names(listed + alive) - names(permanent),
+        leaving=names(leaving),
+        drained=names(drained),
+        may_trim=trim,
+    )
+
+
+def result(facts, settings=DEFAULTS, policy=next_change):
+    change = policy(facts, settings)
+    voters = change.applied_to(facts.voters) if change else facts.voters
+    return "".join(sorted(entry.node[1] for entry in voters.voters))
+
+
+CASES = {
+    "additions stop at five": (facts_of("123", "1234567"), "12345"),
+    "permanent nodes are always added": (facts_of("12345", "1234567", permanent="7"), "123457"),
+    "an addition drops a dead voter at once": (facts_of("123", "124", gone_s=0), "124"),
+    "a short absence is tolerated": (facts_of("12345", "12346", gone_s=9), "12345"),
+    "a spare replaces a failed voter": (facts_of("12345", "123467"), "12346"),
+    "a spare replaces a voter that left": (facts_of("12345", "12346", status="left"), "12346"),
+    "a failed permanent voter stays": (facts_of("12345", "12346", permanent="5", gone_s=9999), "12345"),
+    "a long list keeps its size": (facts_of("1234567", "12345689"), "1234568"),
+    "four shrink to three": (facts_of("1234", "123"), "123"),
+    "five stay while one is gone": (facts_of("12345", "1234", gone_s=9999), "12345"),
+    "five wait for the grace period": (facts_of("12345", "123", gone_s=899), "12345"),
+    "five shrink to three": (facts_of("12345", "123", gone_s=900), "123"),
+    "three stay": (facts_of("123", "12", gone_s=9999, min_votes=1), "123"),
+    "the stored minimum is respected": (facts_of("12345", "12345", leaving="45", min_votes=3), "1235"),
+    "a drained voter stays": (facts_of("12345", "12346", drained="5"), "12345"),
+    "a drained spare is skipped": (facts_of("1234", "123456", drained="5"), "12346"),
+    "a drained voter can leave": (facts_of("1234", "1234", drained="4", leaving="4"), "123"),
+    "a leaving spare is skipped": (facts_of("12345", "1234567", leaving="16"), "23457"),
+    "a leave keeps the quorum": (facts_of("12345", "123", permanent="45", leaving="1"), "12345"),
+    "a trim keeps permanent voters": (facts_of("1234567", "1234567", permanent="7", trim=True), "12347"),
+    "a trim removes dead voters first": (facts_of("1234567", "234567", gone_s=0, trim=True), "23456"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_next_voter_list(case):
+    facts, expected = CASES[case]
+    assert result(facts) == expected
+
+
+def settings_of(tmp_path, line):
+    (tmp_path / "polity.toml").write_text(f"[voters]\n{line}")
+    return load(config=str(tmp_path / "polity.toml"), environ={}).reconcile
+
+
+@pytest.mark.parametrize(
+    ("line", "facts", "expected"),
+    [
+        ("leave_grace_s = 900", facts_of("12345", "12346", status="left", gone_s=899), "12345"),
+        ("leave_grace_s = 900", facts_of("123", "124", status="left"), "1234"),
+        ("leave_grace_s = 1", facts_of("12345", "123", status="left", gone_s=1), "123"),
+        ("strike_failed_after_s = 0", facts_of("12345", "12346", gone_s=9999), "12345"),
+        ("strike_failed_after_s = 60", facts_of("12345", "123", gone_s=60), "123"),
+        ("max_voters = 7", facts_of("123", "12345678"), "1234567"),
+        ("tend_every_s = 0", facts_of("1234", "12356", leaving="1"), "2345"),
+    ],
+)
+def test_explicit_settings_apply_to_replaceable_voters(tmp_path, line, facts, expected):
+    assert result(facts, settings_of(tmp_path, line)) == expected
+
+
+@pytest.mark.parametrize("value", ["2", "101", "4.5", "true", '"five"'])
+def test_an_invalid_max_voters_is_rejected(tmp_path, value):
+    with pytest.raises(BadConfiguration, match="whole number from 3 to 100"):
+        settings_of(tmp_path, f"max_voters = {value}")
+
+
+def test_a_spare_with_a_copied_ledger_is_not_added():
+    facts = facts_of("123", "12456")
+    copies = {"n4": voter_id(3), "n5": voter_id(6)}
+    assert next_change(facts._replace(responding=facts.responding | copies), DEFAULTS) is None
+
+
+@pytest.mark.parametrize("size", [3, 4, 5, 7])
+def test_permanent_voters_follow_the_rules_of_the_previous_release(size):
+    rng = random.Random(size)
+    everyone = "123456789"
+    for _ in range(300):
+        alive = "".join(rng.sample(everyone, rng.randint(2, 9)))
+        facts = facts_of(
+            everyone[:size],
+            alive,
+            min_votes=rng.randint(1, 3),
+            permanent=everyone,
+            drained=rng.choice(everyone),
+            trim=True,
+        )
+        absent = {
+            node: Absence(rng.choice(["left", "failed"]), rng.choice([0, 60, 900]))
+            for node in sorted(facts.absent)
+        }
+        facts = facts._replace(absent=absent)
+        settings = ReconcileSettings(strike_failed_after_s=rng.choice([None, 60]))
+        assert result(facts, settings) == result(facts, settings, released_policy), facts
+
+
+def test_the_cluster_is_ready_only_if_any_node_may_be_lost():
+    facts = facts_of("123", "123")
+    record = Electorate(POLITY, 1, (facts.voters,))
+    assert why_not_ready(record, facts.responding, ()) == ""
+    assert "n3 is leaving" in why_not_ready(record, facts.responding, ["n3"])
+    assert "n3 cannot vote" in why_not_ready(record, facts.responding | {"n3": voter_id(9)}, ())
+    assert "changing" in why_not_ready(record.joint_with(roll(1, 2, 4)), facts.responding, ())
+
+
+def test_a_voter_stays_replaceable_until_it_is_seen_as_permanent(tmp_path):
+    def replaceable(*members):
+        return VoterMemory(str(tmp_path), "polity", "n1").replaceable(members, ["n2", "n3"])
+
+    assert replaceable(Node("n2", "alive", True, auto="new")) == {"n2"}
+    assert replaceable(Node("n2", "alive", False)) == {"n2"}, "Serf has restarted there"
+    assert replaceable() == {"n2"}, "Serf has forgotten it"
+    assert replaceable(Node("n2", "alive", True)) == set()
+    assert replaceable() == set()

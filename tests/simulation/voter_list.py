@@ -1,0 +1,319 @@
+"""Simulates the policy for the voter list while nodes come and go.
+
+Time advances in seconds. Each node has its own delayed view of Serf's members. A change takes two steps, and
+the second needs a quorum of both lists. The checked properties are:
+
+- N1: the quorum survives if each loss has waited for the readiness check or for `polity leave`.
+- N2: the list settles, at the expected size and with the best possible fault tolerance.
+- N3: a drained voter stays. So does a responding one, unless it is leaving or the first list is trimmed.
+- N4: the list never shrinks below three voters, or to a size at which every voter is needed.
+- N5: after a staged shutdown without spares, any quorum of the original voters can start the site.
+"""
+
+import random
+from dataclasses import dataclass, field
+from itertools import combinations
+
+from polity_cli.config.settings import ReconcileSettings
+from polity_cli.consensus.electorate import Enrolled, first_record
+from polity_cli.consensus.enrolment import wish_of
+from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.membership import policy, readiness
+from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, nodes_of
+
+SETTINGS = ReconcileSettings(leave_grace_s=200)
+"""A shorter grace period saves simulated time. It is not marked as explicit."""
+
+
+def released_policy(facts, settings):
+    """The rules of 0.4.0, which treat every voter as permanent."""
+    limits = {"left": settings.leave_grace_s, "failed": settings.strike_failed_after_s or float("inf")}
+    gone = {node for node, absence in facts.absent.items() if absence.seconds >= limits[absence.status]}
+    eligible = set(facts.candidates) - (facts.drained - nodes_of(facts.voters))
+    answering = {node: voter for node, voter in facts.responding.items() if node in eligible}
+    change = wish_of(facts.voters, answering=answering, gone=frozenset(gone - facts.drained))
+    change = change._replace(keeps_tolerance=True)
+    return None if change.applied_to(facts.voters) == facts.voters else change
+
+
+@dataclass(eq=False)
+class Machine:
+    name: str
+    voter: bytes
+    is_old: bool
+    status: str = "alive"
+    side: int = 0
+    is_leaving: bool = False
+    has_tag: bool = True
+    last_seen: dict = field(default_factory=dict)
+    """When this node last saw each other node, or first heard of it."""
+
+
+class World:
+    def __init__(self, rng, size, *, old=0, min_votes=2, automatic=True):
+        self.rng = rng
+        self.now = 0
+        self.machines = {}
+        self.drained = set()
+        self._automatic = automatic
+        self._detection_s = rng.randint(1, 7)
+        for number in range(size):
+            self.launch(is_old=number < old)
+        voters = [Enrolled(machine.voter, machine.name) for machine in self.up]
+        self.record = first_record(b"a polity", voters, QuorumPercentage(0.5, min_votes))
+        self.run(10)
+
+    @property
+    def up(self):
+        return [machine for machine in self.machines.values() if machine.status == "alive"]
+
+    @property
+    def listed(self):
+        return {entry.node for entry in self.record.voters}
+
+    def launch(self, name=None, *, is_old=False):
+        name = name or f"i-{self.rng.getrandbits(32):08x}"
+        self.machines[name] = Machine(name, self.rng.randbytes(8), is_old)
+
+    def stop(self, machine):
+        machine.status = self.rng.choice(["left", "failed"])
+
+    def responding(self, side=0):
+        return {machine.name: machine.voter for machine in self.up if machine.side == side}
+
+    def is_ready(self):
+        leaving = {machine.name for machine in self.up if machine.is_leaving}
+        return not readiness.why_not_ready(self.record, self.responding(), leaving)
+
+    def check_quorum(self):
+        assert self.record.is_quorum(self.responding().values()), f"N1: no quorum at {self.now} s"
+
+    def wait_until_ready(self):
+        for _ in range(SETTINGS.leave_grace_s + 60):
+            if self.is_ready():
+                return
+            self.run(1)
+        raise AssertionError("N2: the cluster does not become ready")
+
+    def lose(self, machine):
+        self.wait_until_ready()
+        self.run(self.rng.randint(0, 2))  # the list may change between the check and the loss
+        self.stop(machine)
+        self.check_quorum()
+
+    def run(self, seconds):
+        for _ in range(seconds):
+            self.now += 1
+            up = self.up
+            for machine in up:
+                machine.last_seen.update({other.name: self.now for other in up if other.side == machine.side})
+            listed = self.listed
+            self.share_memory([machine for machine in up if machine.name in listed and not machine.is_old])
+            if active := [machine for machine in up if machine.name in listed or machine.is_old]:
+                self._act(self.rng.choice(active))
+
+    def share_memory(self, voters):
+        """Let new voters learn from the others about voters that died before they started."""
+        listed = self.listed
+        for machine in voters:
+            for name in listed - machine.last_seen.keys():
+                if any(name in other.last_seen for other in voters if other.side == machine.side):
+                    machine.last_seen[name] = self.now
+
+    def _act(self, machine):
+        responding = self.responding(machine.side)
+        if not self.record.is_quorum(responding.values()):
+            return
+        if self.record.is_joint:
+            self.record = self.record.completed()
+            return
+        facts = self._facts(machine, responding)
+        change = (released_policy if machine.is_old else policy.next_change)(facts, SETTINGS)
+        if change is None:
+            return
+        target = change.applied_to(facts.voters)
+        assert failures_tolerated(target, responding) >= 0, "N1: the new list has no quorum"
+        removed = self.listed - nodes_of(target) - facts.leaving
+        assert not removed & self.drained, "N3: a drained voter was removed"
+        assert facts.may_trim or not removed & responding.keys(), "N3: a responding voter was removed"
+        if target.n < facts.voters.n and not machine.is_old:
+            assert target.n >= 3, "N4: fewer than three voters remain"
+            assert target.may_fail, "N4: the new list needs every voter"
+        self.record = self.record.joint_with(target)
+
+    def _facts(self, observer, responding):
+        absent = {}
+        for name in self.listed:
+            seconds = self.now - observer.last_seen.get(name, 0) - self._detection_s
+            has_left = name in observer.last_seen and self.machines[name].status == "left"
+            if seconds >= 0:
+                absent[name] = Absence("left" if has_left else "failed", seconds)
+        known = [self.machines[name] for name in observer.last_seen]
+        has_old_agent = any(self.machines[name].is_old for name in responding)
+        return VoterFacts(
+            self.record.current,
+            responding,
+            candidates=sorted(name for name in responding if self.machines[name].has_tag),
+            absent=absent,
+            replaceable=frozenset(machine.name for machine in known if not machine.is_old),
+            leaving=frozenset(machine.name for machine in known if machine.is_leaving),
+            drained=frozenset(self.drained),
+            may_trim=self._automatic and self.record.epoch == 1 and not has_old_agent,
+        )
+
+    def leave(self, machines):
+        """Run `polity leave` on these nodes, and terminate each one as soon as its command succeeds."""
+        starts = {machine: self.now + self.rng.randint(0, 3) for machine in machines}
+        for _ in range(90):
+            for machine in machines:
+                machine.is_leaving |= self.now >= starts[machine]
+                if machine.is_leaving and machine.status == "alive" and machine.name not in self.listed:
+                    if not machine.has_tag:
+                        self.stop(machine)
+                    machine.has_tag = False
+            self.check_quorum()
+            self.run(1)
+
+    def check_settled(self, most=SETTINGS.max_voters, *, after_s=SETTINGS.leave_grace_s + 40):
+        self.run(after_s)
+        settled = self.record
+        self.run(30)
+        assert self.record == settled, "N2: the list keeps changing"
+        assert not settled.is_joint, "N2: a change is stuck"
+        assert settled.current.n <= most, "N2: the list is too long"
+        usable = min(len(self.up), SETTINGS.max_voters)
+        best = usable - settled.current.rule(usable)
+        assert failures_tolerated(settled.current, self.responding()) >= best, "N2: too few voters may fail"
+
+
+def refresh(rng):
+    world = World(rng, rng.randint(3, 8))
+    launches_first = rng.random() < 0.5
+    if len(world.up) > 4:
+        world.lose(rng.choice(world.up))  # without a spare, this voter stays on the list
+    for _ in range(2):
+        for machine in rng.sample(world.up, len(world.up)):
+            if launches_first:
+                world.launch()
+            world.lose(machine)
+            world.run(rng.randint(0, 20))
+            if not launches_first:
+                world.launch(rng.choice([None, machine.name]))
+            world.run(1)
+    world.check_settled(after_s=40)
+
+
+def forgotten_voter(rng):
+    """A drained voter is terminated, and outlasts every node that has seen its tags."""
+    world = World(rng, 5)
+    first, *others = world.up
+    world.drained = {first.name}
+    world.lose(first)
+    for machine in others:
+        world.launch()
+        world.lose(machine)
+    world.drained = set()
+    world.launch()
+    world.check_settled(after_s=40)
+
+
+def scaling(rng):
+    min_votes = rng.choice([2, 2, 3])
+    world = World(rng, rng.randint(4, 12), min_votes=min_votes)
+    for size in (rng.randint(5, 10), min_votes + 1, rng.randint(5, 10), 4):
+        while len(world.up) < size:
+            world.launch()
+            world.run(rng.randint(1, 3))
+        while len(world.up) > size:
+            world.lose(rng.choice(world.up))
+    world.lose(rng.choice(world.up))
+    world.check_settled()
+
+
+def flapping(rng):
+    size = rng.randint(3, 7)
+    world = World(rng, size, automatic=False)
+    world.launch()
+    for _ in range(8):
+        machine = rng.choice(world.up)
+        world.drained = {machine.name} if rng.random() < 0.3 else set()
+        world.lose(machine)
+        world.run(rng.randint(1, 30))
+        machine.status = "alive"
+        world.drained = set()
+        world.run(1)
+    world.check_settled(max(size, 5), after_s=40)
+
+
+def partitions(rng):
+    world = World(rng, rng.randint(3, 9))
+    for _ in range(4):
+        for machine in world.up:
+            machine.side = rng.randint(0, 1)
+        world.run(rng.choice([3, 15, 40, SETTINGS.leave_grace_s + 20]))
+    for machine in world.up:
+        machine.side = 0
+    world.check_settled(after_s=40)
+
+
+def simultaneous_leaves(rng):
+    world = World(rng, rng.randint(3, 10))
+    for _ in range(rng.randint(0, 2)):
+        if world.is_ready():
+            world.lose(rng.choice(world.up))
+    world.leave(rng.sample(world.up, rng.randint(1, len(world.up))))
+    while sum(not machine.is_leaving for machine in world.up) < 3:
+        world.launch()
+    world.leave([machine for machine in world.up if machine.is_leaving])
+    assert not any(machine.is_leaving for machine in world.up), "N2: a node cannot leave"
+    world.check_settled()
+
+
+def staged_shutdown(rng):
+    world = World(rng, rng.randint(3, 7), automatic=False)
+    original = world.record.current
+    for machine in rng.sample(world.up, original.n):
+        world.stop(machine)
+        world.run(rng.randint(0, 40))
+    for first in combinations(original.voters, original.q):
+        assert world.record.is_quorum({entry.voter for entry in first}), "N5: the site cannot start"
+    for machine in world.machines.values():
+        machine.status = "alive"
+        world.run(rng.randint(1, 20))
+    world.check_settled(7, after_s=40)
+
+
+def mixed_versions(rng):
+    size = rng.randint(5, 9)
+    world = World(rng, size, old=rng.randint(1, 3))
+    assert world.record.epoch == 1, "N2: the list was trimmed, although older agents undo that"
+    world.launch()
+    world.leave([rng.choice([machine for machine in world.up if not machine.is_old])])
+    assert len(world.up) == size, "N2: a node cannot leave"
+    world.lose(rng.choice([machine for machine in world.up if not machine.is_old]))
+    world.check_settled(size)
+    for machine in world.up:
+        machine.is_old = False
+        world.run(5)
+    world.check_settled(size, after_s=10)
+
+
+SCENARIOS = (
+    refresh,
+    forgotten_voter,
+    scaling,
+    flapping,
+    partitions,
+    simultaneous_leaves,
+    staged_shutdown,
+    mixed_versions,
+)
+
+
+def simulate(scenario, seeds):
+    for seed in seeds:
+        try:
+            scenario(random.Random(seed))
+        except AssertionError as error:
+            error.add_note(f"scenario {scenario.__name__}, seed {seed}")
+            raise
