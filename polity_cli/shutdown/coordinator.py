@@ -14,6 +14,7 @@ from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.system.systemd import is_powering_off
 from polity_cli.system.systemd_signals import Signal, SignalKind
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import QUORUM_ENDS, REPORT, NodeReport, ShutdownStage
@@ -70,7 +71,8 @@ class ShutdownCoordinator:
         self._reports.announce_shutdown(stage if self.is_shutting_down else ShutdownStage.NONE)
 
     def _hold_quorum(self, abort: Stop) -> None:
-        hold = QuorumHold(monotonic())
+        is_reboot = self.is_shutting_down and is_powering_off(_SYSTEMD_LIMIT_S) is False
+        hold = QuorumHold(monotonic(), is_reboot=is_reboot)
         shown = ""
         while self.is_shutting_down and (awaited := self._poll(hold, abort)):
             if hold.is_over_limit(monotonic()):
@@ -121,7 +123,10 @@ class ShutdownCoordinator:
             return census  # a node that is already isolated must not wait for timeouts
         for node, answer in session.ask_agents(others, REPORT, {"roles": []}, Deadline(ANSWER_S)):
             census.silent.discard(node)
-            if NodeReport.of(answer).shutdown:
+            stage = NodeReport.of(answer).shutdown
+            if stage == ShutdownStage.STOPPING_UNITS:
+                census = census._replace(leaving_later=census.leaving_later | {node})
+            if stage:
                 census.leaving.add(node)
                 self._leaving.add(node)
             else:

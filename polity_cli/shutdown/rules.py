@@ -23,6 +23,8 @@ class VoterCensus(NamedTuple):
     staying: set[str]
     leaving: set[str]
     silent: set[str]
+    leaving_later: frozenset[str] = frozenset()
+    """The leaving voters that are still stopping their units, and will take their own census afterwards."""
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
         return self.electorate.is_quorum(
@@ -33,8 +35,9 @@ class VoterCensus(NamedTuple):
 class QuorumHold:
     """The state of one voter's wait, which began at `began_s`."""
 
-    def __init__(self, began_s: float) -> None:
+    def __init__(self, began_s: float, *, is_reboot: bool = False) -> None:
         self._began_s = began_s
+        self._is_reboot = is_reboot
         self._quorum_seen_s = -inf
         self._is_first_poll = True
         self._reports: dict[str, NodeReport] = {}
@@ -48,7 +51,7 @@ class QuorumHold:
         may_retry = self._is_first_poll and census is None
         self._is_first_poll = False
         if census is not None:
-            if census.is_quorum(census.staying):
+            if census.is_quorum(census.staying) or self._may_reboot_first(census):
                 return False
             if census.is_quorum(census.staying | census.leaving):
                 self._quorum_seen_s = now_s
@@ -58,6 +61,16 @@ class QuorumHold:
                 # The silent voters cannot form a quorum without the leaving ones, so wait for an answer.
                 self._quorum_seen_s = max(self._quorum_seen_s, self._began_s)
         return may_retry or now_s < self._quorum_seen_s + AGENT_RESTART_S
+
+    def _may_reboot_first(self, census: VoterCensus) -> bool:
+        """Return whether this voter can leave the wait to those that are still stopping their units.
+
+        It may be back before they finish, and then no service has to stop. A power-off, or a reboot of all
+        voters, keeps every vote instead, so that services stop early and another voter may still fail.
+        """
+        if not self._is_reboot or not census.staying:
+            return False
+        return census.is_quorum(census.staying | census.leaving_later)
 
     def must_stop_services(self, census: VoterCensus, now_s: float) -> bool:
         """Return whether the loss of the quorum is certain enough to stop healthy services."""

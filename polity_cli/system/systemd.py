@@ -122,9 +122,18 @@ def is_running() -> bool:
 
 def is_shutting_down(timeout_s: float = _TIMEOUT_S) -> bool | None:
     """Return whether the machine is shutting down, or None if systemd does not answer."""
+    return _has_any_job(["shutdown.target"], timeout_s)
+
+
+def is_powering_off(timeout_s: float = _TIMEOUT_S) -> bool | None:
+    """Return whether the machine will stay off after its shutdown, or None if systemd does not answer."""
+    return _has_any_job(["poweroff.target", "halt.target", "exit.target"], timeout_s)
+
+
+def _has_any_job(units: Sequence[str], timeout_s: float) -> bool | None:
     with suppress(Unfit):
-        output = run("systemctl", "show", "--property=Id,Job", "--", "shutdown.target", timeout_s=timeout_s)
-        return bool(_parse_state(output, ["Job"])["Job"])
+        output = run("systemctl", "show", "--property=Id,Job", "--", *units, timeout_s=timeout_s)
+        return any(_parse_state(block, ["Job"])["Job"] for block in output.split("\n\n"))
     return None
 
 

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.run import reasons
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import UNITS, install, logged, logs, pid, running, wait_until_standing_by
-from tests.support.releases import exported
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
 BEFORE_SHUTDOWNS = "6dbe0d46"
@@ -142,3 +142,31 @@ def test_a_node_of_the_previous_release_shuts_down_with_the_others(site, old):
     power_off(site, *site.hosts)
     assert logged(site, "store") == ["db1 started", "db1 saved"]
     power_on(site)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("target", ["reboot", "poweroff"])
+def test_only_a_rebooting_voter_leaves_while_another_is_still_stopping_its_units(site, target):
+    db1, db2, db3 = site.hosts
+    source = f"PYTHONPATH=/run/shared/{exported(LATEST, site.shared).name}"
+    db2.install(f"{UNITS}/polity.service.d/source.conf", f"[Service]\nEnvironment={source}\n")
+    db2.do("systemctl daemon-reload; systemctl restart polity")
+    add_store(site)
+    db2.do("systemd-run -u slow -p After=polity.service -p ExecStop='sleep 600' sleep infinity")
+    db3.install(
+        f"{UNITS}/{target}.target",
+        "[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\nAfter=shutdown.target\n",
+    )
+    begin_shutdown(db2)
+    wait_for(lambda: not db2.property("polity-service@store", "Job"), 60, "the standby to stop")
+    db3.do(f"systemctl start --no-block --job-mode=replace-irreversibly {target}.target")
+    if target == "reboot":
+        power_off(site, db3)
+        assert db1.property("store", "ActiveState") == "active"
+        db2.do("systemctl kill slow")
+        power_off(site, db2)
+    else:
+        wait_for(lambda: "db1 saved" in logged(site, "store"), 60, "the service to stop")
+        assert WAITS in db3.property("polity", "StatusText")
+    assert logged(site, "store") == ["db1 started", "db1 saved"]

@@ -36,6 +36,7 @@ _ONE_POLL_S = 7.0
 
 class Power(Enum):
     SHUT_DOWN = "it shuts down; other units delay the stop of polity's units by this many seconds:"
+    REBOOT = "it reboots; other units delay the stop, and then it is off, for these seconds:"
     CANCEL = "its shutdown is cancelled, and a user starts the stopped units again"
     RESTART_AGENT = "its agent is restarted, and is away for this many seconds:"
     ON = "the power returns"
@@ -55,6 +56,7 @@ class Shutdowns(Ties):
         self._terminated = {}
         self._inspectors = {}
         self._away_s = {}
+        self._reboot_s = {}
         self._has_crash = any(incident.kind is Kind.CRASH for incident in self.script.incidents)
 
     def _set_up(self, patch):
@@ -63,6 +65,9 @@ class Shutdowns(Ties):
             self._reporting.set_up(patch)
         here = self.environment.machines.here
         patch.setattr(Client.dialer, "is_shutting_down", lambda *_: here() in self._shutting_down_since)
+        patch.setattr(
+            "polity_cli.shutdown.coordinator.is_powering_off", lambda _: here() not in self._reboot_s
+        )
         shipped_kill = Service.kill
 
         def kill(service, number):
@@ -99,7 +104,9 @@ class Shutdowns(Ties):
         node = incident.node
         super()._apply_incident(incident)
         match incident.kind:
-            case Power.SHUT_DOWN if self._net.is_up(node):
+            case Power.SHUT_DOWN | Power.REBOOT if self._net.is_up(node):
+                if incident.kind is Power.REBOOT:
+                    self._reboot_s[node] = float(incident.to[1])
                 self._shutting_down_since[node] = self._net.now_s
                 self._coordinators[node].on_systemd_signal(Signal(SignalKind.SHUTDOWN_QUEUED))
                 self._later(float(incident.to[0]), self._stop_units, node)
@@ -170,6 +177,7 @@ class Shutdowns(Ties):
         self.exits[node] = self._net.now_s
         if node in self._shutting_down_since:
             off_s = max(self.script.lease_s + 1, POWER_ON_S - self._net.now_s)
+            off_s = self._reboot_s.pop(node, off_s)
             self._apply_incident(Incident(0.0, node, Kind.CRASH, (str(off_s),)))
             return
         del self._coordinators[node]
@@ -194,6 +202,10 @@ class Shutdowns(Ties):
 
 def shut_down(at_s, node, delay_s=0.0):
     return Incident(at_s, node, Power.SHUT_DOWN, (str(delay_s),))
+
+
+def reboot(at_s, node, delay_s=0.0, off_s=5.0):
+    return Incident(at_s, node, Power.REBOOT, (str(delay_s), str(off_s)))
 
 
 def crash(at_s, node):
@@ -229,6 +241,19 @@ def draw(seed):
         fences=(rng.choice((None, "manual", "watchdog")),) * 2,
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in nodes),
     )
+
+
+def draw_reboots(seed):
+    """At least two nodes reboot at overlapping times. The others keep running."""
+    rng = Random(seed)
+    nodes = [f"n{number}" for number in range(rng.choice((3, 3, 5)))]
+    incidents = []
+    at_s = 10.0
+    for node in rng.sample(nodes, rng.randint(2, len(nodes))):
+        at_s += rng.choice((0.0, 0.003, 1.0, 5.0)) * rng.random()
+        incidents.append(reboot(at_s, node, rng.choice((0.0, 0.01, 2.0, 20.0)), rng.choice((3.0, 30.0))))
+    fences = (rng.choice((None, "manual", "watchdog")),) * 2
+    return script_of(*incidents, seed=seed, shape=str(len(nodes)), fences=fences)
 
 
 def play(script):

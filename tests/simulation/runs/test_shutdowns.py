@@ -15,7 +15,18 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.supervisor.rules import ending
 from tests.judges.operation import Violation
 from tests.simulation.runs.plan import Incident
-from tests.simulation.runs.shutdowns import POWER_ON_S, SAVE_S, Power, crash, draw, play, script_of, shut_down
+from tests.simulation.runs.shutdowns import (
+    POWER_ON_S,
+    SAVE_S,
+    Power,
+    crash,
+    draw,
+    draw_reboots,
+    play,
+    reboot,
+    script_of,
+    shut_down,
+)
 from tests.simulation.runs.tied.units import TEXTS, Habits
 from tests.simulation.runs.ties import Care
 
@@ -27,6 +38,8 @@ SLOW_STANDBY = script_of(shut_down(10, "n1", delay_s=40), shut_down(11, "n0"))
 CANCELLED = script_of(
     shut_down(10, "n2"), shut_down(25, "n1"), Incident(40, "n1", Power.CANCEL), fences=("manual",)
 )
+OVERLAPPING_REBOOTS = script_of(reboot(10, "n1", delay_s=30), reboot(12, "n2"))
+SIMULTANEOUS_REBOOTS = script_of(reboot(10, "n1", off_s=40), reboot(10, "n2", off_s=40), fences=("watchdog",))
 NEVER_FINISHES = script_of(shut_down(10, "n1", delay_s=1000), shut_down(11, "n2"))
 
 
@@ -78,6 +91,38 @@ def test_the_service_keeps_running(script):
     world = play(script)
     assert not world.stops
     assert world.exits["n2"] < 22 + rules.STRAGGLER_S
+
+
+def test_a_reboot_during_the_slow_shutdown_of_another_voter_stops_nothing():
+    world = play(OVERLAPPING_REBOOTS)
+    assert not world.stops
+    assert world.exits["n2"] < 13
+
+
+def test_the_slower_voter_waits_for_the_service_if_the_rebooted_one_is_not_back():
+    world = play(script_of(reboot(10, "n1", delay_s=20), reboot(12, "n2", off_s=70)))
+    assert world.exits["n2"] < 13
+    assert world.exits["n1"] > 30 + SAVE_S
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        SIMULTANEOUS_REBOOTS,
+        script_of(shut_down(10, "n1", delay_s=30), shut_down(12, "n2")),
+        script_of(reboot(10, "n0"), reboot(10, "n1", delay_s=30), reboot(12, "n2")),
+    ],
+    ids=["simultaneous reboots", "power-off", "all voters reboot"],
+)
+def test_no_voter_leaves_before_the_service_has_stopped(script):
+    assert min(play(script).exits.values()) > 10 + SAVE_S
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 30))]
+)
+def test_random_overlapping_reboots_kill_nothing(seed):
+    assert play(draw_reboots(seed)).exits
 
 
 def test_the_service_returns_after_a_cancelled_shutdown():
@@ -151,6 +196,11 @@ BUGS = {
     ),
     "holders are not asked": ("U1", VOTERS_ONLY, [(QuorumHold, "must_stop_services", returning(False))]),
     "holders are not awaited": ("U1", VOTERS_ONLY, [(QuorumHold, "_needs_quorum", returning(False))]),
+    "rebooting voters rely on each other": (
+        "U1",
+        SIMULTANEOUS_REBOOTS,
+        [(rules.VoterCensus, "leaving_later", property(lambda census: census.leaving))],
+    ),
     "standbys stay": (
         "U2",
         SLOW_STANDBY,
