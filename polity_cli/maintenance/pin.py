@@ -186,6 +186,11 @@ class Pinning:
                 self.disk_pins.add(seat)
         if case.holder_report.blocks_starts:
             self.no_start_pins.add(seat)
+            if not self._no_start:
+                self.warnings.append(
+                    f"{seat} was already pinned with --no-start. If a backup script set that pin, "
+                    f"it will unpin {seat} when it finishes"
+                )
         elif seat in self.disk_pins and (starters := case.holder_report.started_by):
             self.warnings.append(
                 f"{', '.join(starters)} can start {seat} on {case.lock.holder} while you work on its data. "
@@ -300,6 +305,13 @@ class Unpinning:
         lock = case.lock
         work = case.holder_report
         if not lock.is_pinned and pin_cases.is_in_force(case):
+            is_concerned = bool(self._roles) or seat in self.nodes
+            if (
+                is_concerned
+                and (warning := pin_cases.still_down_warning(case))
+                and warning not in self.warnings
+            ):
+                self.warnings.append(warning)
             return None
         if work.is_pinned or lock.ends_pin:
             self.nodes[seat] = str(lock.holder)  # an earlier command may have begun this

@@ -278,6 +278,22 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
     return None
 
 
+def still_down_warning(case: Case) -> str:
+    """Return a warning if an unpinned service stays stopped for a `--with` job, or an empty string."""
+    work = case.holder_report
+    units = work.left_stopped
+    if not units and work.is_down:  # supervisors of version 0.4.0 do not list the units
+        units = tuple(name for name in work.members if name.endswith(".service"))
+    if not units:
+        return ""
+    node = case.lock.holder
+    return (
+        f"{case.seat} is still down on {node}: polity does not start it while one of its --with jobs is "
+        "running, because the job may be copying its files. If the job does not need it to be stopped, run "
+        f"`systemctl start {' '.join(map(shell_word, units))}` on {node}"
+    )
+
+
 def check_can_block_starts(case: Case) -> None:
     """Raise StillWorking unless this service supports --no-start."""
     if case.seats > 1:

@@ -171,6 +171,8 @@ class WorkReport(NamedTuple):
 
     With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
     """
+    left_stopped: tuple[str, ...] = ()
+    """After an unpin: the services that the supervisor does not start while a `--with` job is running."""
     missing_layer: str = ""
     """Under a pin: the first unit that is not up, among the mounts and the units before them."""
     is_unit_stopping: bool = False

@@ -441,6 +441,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "unpin": (
         Key("outcome", "unpinned|not_pinned"),
         Key("pins", "[pinned seat]", "the pins that were removed"),
+        _more("warnings", "[text]", "for example, that a service stays down while its job is running"),
         _SECONDS,
     ),
     "resume": (Key("outcome", "resumed"), _ROLE_NAME, Key("was_paused", "yes/no"), _SECONDS),

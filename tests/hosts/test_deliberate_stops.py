@@ -8,7 +8,7 @@ from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.machine import Site, obstacle
 from tests.hosts.services import SLEEPS, answer
 from tests.support.needs import demand
-from tests.support.releases import exported
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
 
@@ -161,3 +161,29 @@ def test_a_cold_backup_can_block_starts_from_its_job(site):
     assert host.read("/run/during-backup") == "inactive\n"
     assert is_active(host, "store")
     assert answer(host, "who store")["term"] == 1
+
+
+@pytest.mark.parametrize("release", [None, pytest.param(LATEST, marks=pytest.mark.release)])
+def test_unpin_shows_how_to_start_a_service_that_stays_down_for_a_job(site, release):
+    host = site["db1"]
+    name = f"web-{release or 'current'}"
+    install(host, f"{name}.service", SLEEPS)
+    source = f"PYTHONPATH=/run/shared/{exported(release, site.shared).name}" if release else ""
+    install(host, f"polity-service@{name}.service.d/source.conf", f"[Service]\nEnvironment={source}\n")
+    host.do(f"{source} polity service add {name}")
+    host.do(f"polity pin {name}; systemctl stop {name}")
+    assert answer(host, f"unpin {name}")["warnings"] == []
+    wait_for(lambda: is_active(host, name), 60, "the server", seen=host.log)
+
+    host.do(f"polity job add {name}-job --at @yearly --with {name} --shell 'touch /run/{name}; sleep 999'")
+    host.do(f"systemctl start --no-block polity-job-manual@{name}-job")
+    wait_for(lambda: host.run(f"test -e /run/{name}").returncode == 0, 60, "the job", seen=host.log)
+    host.do(f"polity pin {name}")
+    assert answer(host, f"unpin {name}")["warnings"] == []
+
+    host.do(f"polity pin {name}; systemctl stop {name}")
+    output = host.do(f"polity unpin {name} 2>&1")
+    assert f"{name} is still down on db1" in output
+    assert not is_active(host, name)
+    host.do(output.split("`")[1])
+    assert is_active(host, name)

@@ -141,6 +141,11 @@ def an_unpin_starts_the_server_during_a_cold_backup(patch):
     patch.setattr(starts, "after_pin", all_due)
 
 
+@bug(StopRuns(stops.draw_backup(0), "K7"))
+def an_unpin_silently_leaves_the_server_down(patch):
+    patch.setattr("polity_cli.maintenance.pin_cases.still_down_warning", lambda _: "")
+
+
 @bug(StopRuns(stops.draw_backup(0), "K4"))
 def a_cold_backup_counts_as_a_slow_start(patch):
     patch.setattr(StatusPublisher, "_ends_maintenance", lambda *_: False)

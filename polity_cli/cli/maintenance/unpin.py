@@ -32,6 +32,9 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     Running units are left alone, and stopped units are started on the same node. A service that was pinned
     while it was paused becomes paused again, so all of its resources are stopped.
 
+    While any --with job of the service is running, a stopped service stays down, because the job may be
+    copying its files. The command then warns, and shows how to start the service before the job ends.
+
     The command exits with status 0 once the health checks, the lease and the fence apply again. After any
     other result, do not assume that the service is still pinned.
     """
@@ -46,6 +49,11 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
             for seat, node in work.nodes.items()
         ]
         outcome = "unpinned" if lines else "not_pinned"
-        data = {"outcome": outcome, "pins": pins_data(work.nodes), "seconds": invocation.seconds()}
+        data = {
+            "outcome": outcome,
+            "pins": pins_data(work.nodes),
+            "warnings": work.warnings,
+            "seconds": invocation.seconds(),
+        }
         nothing = "nothing was unpinned" if work.warnings else "nothing was pinned"
         return invocation.report(Answer(data, "\n".join(lines) or nothing))

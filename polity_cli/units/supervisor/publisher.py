@@ -15,6 +15,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.starters import direct_starters
+from polity_cli.units.members.starts import Stage, is_stopped_for_job
 from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.node import NodeParts
@@ -201,7 +202,14 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "is_down": decision.showing.is_down,
         "blocks_starts": is_pinned and decision.state.blocks_starts,
         "started_by": (),
+        "left_stopped": (),
     }
+    if (
+        decision.state.mode is Mode.RUNNING
+        and snapshot
+        and is_stopped_for_job(decision.state.progress, snapshot)
+    ):
+        fields["left_stopped"] = tuple(decision.state.progress.with_stage(Stage.DEFERRED))
     if is_pinned and snapshot and not decision.state.blocks_starts:
         fields["started_by"] = direct_starters(facts.definition, snapshot.states)
     if facts.role.lease is not None:

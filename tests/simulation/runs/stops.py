@@ -6,6 +6,7 @@ K3  during a restore or a cold backup, the server starts only if the operator or
 K4  that time does not count towards the duration of the next start
 K5  workers in login sessions do not outlive the start of the service that created them
 K6  the role stays when an operator stops a bound unit, and moves when that unit crashes
+K7  `unpin` warns exactly if it leaves the server down for a job
 """
 
 from contextlib import ExitStack
@@ -109,7 +110,7 @@ class Stops(Ties):
                 self._as_user("n2", Unpinning([]).run)
             case Step.UNPIN:
                 self._end_pin()
-                self._as_user("n2", Unpinning([ROLE]).run)
+                self._as_user("n2", partial(self._unpin_by_name, machine))
             case Step.BEGIN_JOB:
                 self._job.enter_context(job_lock.held(machine.tie))
                 systemd.submit("stop", SERVER)
@@ -127,6 +128,13 @@ class Stops(Ties):
                 systemd.submit("stop", exporter.name)
                 if value:
                     systemd.call_later(0.01, partial(exporter.exit, int(value)))
+
+    def _unpin_by_name(self, machine, retry_loop):
+        command = Unpinning([ROLE])
+        command.run(retry_loop)
+        has_warned = any(f"`systemctl start {SERVER}`" in warning for warning in command.warnings)
+        if has_warned != (job_lock.held_until_s(machine.tie) == inf):
+            self.accuse(f"K7: the warnings of `unpin` are {command.warnings}")
 
     def _watch_servers(self, _=None):
         if not self._is_data_in_use:
