@@ -25,7 +25,7 @@ from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _OF_THE_NODE = (*LOCATION, "interface")
 _OF_PACKAGES = ("/lib/", "/usr/lib/")
-_OF_POLITY = re.compile(r"zz-polity(-.*)?\.conf|10-polity-precedence\.conf")
+_OF_POLITY = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
 _CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
 _READ_BY_JOBS = ("/etc/environment", "/etc/security/limits.conf", "/etc/security/limits.d/*.conf")
 _USE_OF_POLITY = re.compile(r"^[^#;\n]*\bpolity(_cli)?\s+(run|elect|guard|watch)\s", re.MULTILINE)

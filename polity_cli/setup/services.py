@@ -20,7 +20,7 @@ from polity_cli.serf.listener import account_name
 from polity_cli.setup.files import NewFile, SetupChanges, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
-from polity_cli.system import files, processes, systemd
+from polity_cli.system import files, processes, systemd, unit_files
 from polity_cli.voter.identity import Identity
 
 Command = tuple[str, ...]
@@ -178,6 +178,13 @@ def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
         ) from None
     finally:
         os.umask(umask)
+
+
+def write_drop_ins(texts: dict[str, str]) -> None:
+    """Write drop-ins for systemd, given by their paths, and load them. Raises Unfit."""
+    if texts:
+        unit_files.apply(unit_files.FileChanges(texts, []))
+        systemd.systemctl("daemon-reload")
 
 
 def _write(file: NewFile, reader: int) -> None:

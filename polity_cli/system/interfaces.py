@@ -18,12 +18,15 @@ _ROUTE = struct.Struct("=BBxxBBBB4x")  # family, prefix length, table, protocol,
 _ERROR = 2
 _RTM_NEWLINK = 16
 _RTM_DELLINK = 17
+_RTM_GETLINK = 18
 _RTM_SETLINK = 19
 _RTM_NEWADDR = 20
 _RTM_DELADDR = 21
 _RTM_GETADDR = 22
 _RTM_NEWROUTE = 24
+_RTM_GETROUTE = 26
 
+_REQUEST = 0x1
 _ACKNOWLEDGED_REQUEST = 0x5
 _CREATE_OR_REPLACE = 0x500
 _DUMP_REQUEST = 0x301
@@ -36,6 +39,8 @@ _IFA_CACHEINFO = 6
 _IFA_FLAGS = 8
 _IFA_RT_PRIORITY = 9
 _IFLA_IFNAME = 3
+_IFLA_LINKINFO = 18
+_IFLA_INFO_KIND = 1
 _IFLA_AF_SPEC = 26
 _IFLA_INET_CONF = 1
 _DEVCONF_PROMOTE_SECONDARIES = 20
@@ -286,6 +291,37 @@ def source_towards(host: str) -> str:
         sock.connect((host, _ANY_PORT))  # picks a route, and sends nothing
         return str(sock.getsockname()[0])
     return ""
+
+
+def interface_towards(host: str) -> str:
+    """Return the interface through which this machine would send to an IP address; "" without a route."""
+    with suppress(OSError, ValueError, KeyError):
+        address = ip_address(host)
+        family = socket.AF_INET6 if address.version == 6 else socket.AF_INET
+        head = _ROUTE.pack(family, address.max_prefixlen, 0, 0, 0, 0)
+        route = _look_up(_RTM_GETROUTE, head, _attribute(_RTA_DST, address.packed))
+        return socket.if_indextoname(*struct.unpack("=I", route[_RTA_OIF]))
+    return ""
+
+
+def link_kind(interface: str) -> str:
+    """Return the type of a virtual interface, such as "wireguard"; "" for hardware, or if it is unknown."""
+    with suppress(OSError, KeyError):
+        link = _look_up(_RTM_GETLINK, _LINK.pack(socket.AF_UNSPEC, 0, socket.if_nametoindex(interface), 0, 0))
+        details = dict(_records(link[_IFLA_LINKINFO], _ATTRIBUTE))
+        return details[_IFLA_INFO_KIND].rstrip(b"\0").decode()
+    return ""
+
+
+def _look_up(kind: int, head: bytes, attributes: bytes = b"") -> dict[int, bytes]:
+    """Ask the kernel for one route or link, and return its attributes. Raises OSError."""
+    body = head + attributes
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST, 1, 0) + body)
+        answer_kind, message = next(_records(kernel.recv(65536), _HEADER))
+    if answer_kind == _ERROR:
+        _check(message)
+    return dict(_records(message[len(head) :], _ATTRIBUTE))
 
 
 def is_local(host: str) -> bool:

@@ -14,6 +14,7 @@ from polity_cli.cli.common.options import Function, add_options, json_option, se
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
 from polity_cli.consensus.shell import shell_word
+from polity_cli.doctor import stop_order
 from polity_cli.errors import Unfit
 from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.fault_tolerance import advice
@@ -123,23 +124,26 @@ def set_up(
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
     commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
+    ordering = stop_order.missing_drop_ins(machine.settings.rpc_addr)
+    unit_paths = [*precedence_units.missing(), *ordering]
     note = ". ".join(node.remarks)
     data = {
         "node": node.name,
         "address": str(node.address),
-        "files": [*(file.path for file in changes.files), *precedence_units.missing()],
+        "files": [*(file.path for file in changes.files), *unit_paths],
         "commands": commands,
         "by_hand": steps.by_hand,
         "hint": note,
     }
     if options.dry_run:
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
-        lines += [f"would write {path}" for path in precedence_units.missing()]
+        lines += [f"would write {path}" for path in unit_paths]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"you would need to run: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
     precedence_units.install()
+    services.write_drop_ins(ordering)
     for words in steps.before:
         systemctl(*words)
     if original := machine.original:
@@ -148,8 +152,8 @@ def set_up(
     if not node.has_agent:
         services.give_state_to_serf(machine)
     services.claim_machine(machine, node)
-    for file in changes.files:
-        terminal.say(f"wrote {file.path}")
+    for path in [*ordering, *(file.path for file in changes.files)]:
+        terminal.say(f"wrote {path}")
     if steps.by_hand:
         lines = [
             (
