@@ -19,7 +19,7 @@ import sys
 import threading
 import time
 from collections import ChainMap
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -30,12 +30,14 @@ from polity_cli.client.local import enrolled_nodes, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfUnreachable
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfError, SerfUnreachable
 from polity_cli.failover.service import FailoverService
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
+from polity_cli.membership.member_watch import watch_members
 from polity_cli.membership.record_follower import RecordFollower
-from polity_cli.membership.tag_keeper import VoterTagKeeper
+from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.tending import MembershipMaintainer
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.board import ReportStore
@@ -44,8 +46,10 @@ from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
+from polity_cli.serf.handlers import FILTER_ADVICE, describe_unfiltered
 from polity_cli.serf.process import bound_host
-from polity_cli.serf.types import Event, Member, MemberEvent, UserEvent
+from polity_cli.serf.tags import tags_of
+from polity_cli.serf.types import Event, Member, QueryEvent, UserEvent
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import reload_socket, systemd, systemd_signals
 from polity_cli.system.interfaces import is_local
@@ -54,13 +58,16 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.endpoint import withdraw
+from polity_cli.transport.announcements import asks_for_events, decode_news, is_epoch_notice
+from polity_cli.transport.departures import departure_topics
+from polity_cli.transport.direct import own_agent_unavailable
+from polity_cli.transport.endpoint import events_tag
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.questions import Topic
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
-from polity_cli.transport.subscription import subscribe, wake_subscriber
+from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
@@ -90,7 +97,6 @@ _SIGNAL_DELAY_S = 0.01
 """Enough for the thread that handles signals to take one that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
 """Long enough for a service manager to restart a killed run, which then releases its role itself."""
-_MEMBER_EVENTS = ("member-join", "member-update", "member-failed", "member-leave")
 
 
 class _Part:
@@ -138,7 +144,9 @@ class Agent:
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
-        self._tag_keeper: VoterTagKeeper | None = None
+        self._tag_keeper: TagKeeper | None = None
+        self._voter_list = NO_POLITY, 0
+        """The cluster ID and the epoch in the ledger, when the agent last looked."""
         self._votes = True
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
@@ -202,8 +210,9 @@ class Agent:
         finally:
             self._leaving.wait()
             self._stopping.set()
-        if coordinator.is_shutting_down and self._voters_serf is not None and self._node is not None:
-            wake_subscriber(self._voters_serf, self._settings.namespace, self._node)
+        if self._voters_serf is not None:
+            with suppress(SerfError):
+                self._voters_serf.wake_streams()  # so that `subscribe` does not wait for its next tick
 
     def _reload(self) -> str:
         """Apply the current configuration. Returns the reason if it was rejected, or ""."""
@@ -306,10 +315,11 @@ class Agent:
                 self._handle_event,
                 stop=self._stopping,
                 on_change=self._connection_changed,
-                more=(f"query:{query_name(self._settings.namespace)}", *_MEMBER_EVENTS),
+                more=(f"query:{query_name(self._settings.namespace)}",),
                 tick_s=_TICK_S,
             )
         finally:
+            own_agent_unavailable.set()
             is_restarting = self._stopping.is_set() and not self.is_terminated
             _notify_systemd("RELOADING=1" if is_restarting else "STOPPING=1")
             if self._exchange is not None and self._exchange_thread is not None:
@@ -326,17 +336,52 @@ class Agent:
             self._start_voting(client)
         if self._is_renamed:
             return
-        if event is not None and self._voter is not None and self._tag is not None:
-            self._voter.take(event, client.respond, partial(self._tag.is_set, client))
+        if event is not None and self._voter is not None:
+            self._voter.take(event, client.respond, partial(self._may_vote, client))
             self._wake_readers(event)
+        if isinstance(event, QueryEvent) and self._exchange is not None and asks_for_events(event.payload):
+            self._exchange.want_events()
         if self._voter is not None:
             self._voter.age_leases()
-        if isinstance(event, MemberEvent) and any(map(self._is_of_interest, event.members)):
+        self._check_voter_list()
+
+    def _may_vote(self, serf: SerfClient) -> bool:
+        """Return whether this node has the voter tag, and is not a spare."""
+        is_spare = self._sets_voter_tag and not self._votes
+        return not is_spare and self._tag is not None and self._tag.is_set(serf)
+
+    def _check_voter_list(self) -> None:
+        """Notice a new voter list in the ledger, which any local process may have stored."""
+        assert self._ledger is not None
+        with suppress(LedgerError):  # the voter reports it
+            me = self._ledger.me()
+            if self._voter_list != (me.polity, me.epoch):
+                self._voter_list = me.polity, me.epoch
+                self._note_new_members()
+
+    def _members_changed(self, members: Sequence[Member], joined: Collection[str]) -> None:
+        if any(map(self._is_of_interest, members)):
             self._note_new_members()
+        elif self._votes and self._exchange is not None:
+            self._exchange.poll_soon()  # voters pass announcements on to the non-voters
+        if joined and not self._votes and self._ledger is not None and self._node is not None:
+            voters = enrolled_nodes(self._ledger.path, self._node) or set()
+            if not voters.isdisjoint(joined):
+                self._record_follower.fetch_soon()
 
     def _is_of_interest(self, member: Member) -> bool:
         """Return whether this member's change calls for a poll. A poll for each would slow a fleet down."""
-        return member.name == self._node or member.tags.get(self._settings.namespace) == VOTER_TAG
+        namespace = self._settings.namespace
+        is_tagged = member.tags.get(namespace) == VOTER_TAG or events_tag(namespace) in member.tags
+        return is_tagged or member.name == self._node
+
+    def _handle_announcement(self, message: bytes) -> None:
+        """React to an announcement that has arrived directly. This must not block."""
+        self._wake_readers(UserEvent(self._settings.namespace, 0, message, False))
+        if (not self._votes or is_epoch_notice(message)) and (news := decode_news(message)):
+            polity, epoch = self._voter_list
+            if polity in (NO_POLITY, news.polity) and news.epoch > epoch:
+                self._record_follower.fetch_soon()
 
     def _note_new_members(self) -> None:
         self._tender.on_new_members()
@@ -360,17 +405,15 @@ class Agent:
             self._open_voter(node)
         assert self._ledger is not None
         assert self._voter is not None
-        if self._sets_voter_tag and self._tag_keeper is None:
+        if self._tag_keeper is None:
             self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_votes(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node)
-        status = f"voting as {node}" if self._votes else f"serving as the non-voter {node}"
-        if not self._votes:
-            self._record_follower.fetch_soon()
-        logger.info("%s with %s", status, self._ledger.path)
-        _notify_systemd(f"READY=1\nSTATUS={status}")
+        if warning := describe_unfiltered(client.stats().get("event_handlers", {})):
+            logger.warning("%s. To prevent that, %s", warning, FILTER_ADVICE)
+        start_thread("ready", self._report_ready, node, self._ledger.path)
         self._voters_serf = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         if watcher := self._watcher:
@@ -378,14 +421,30 @@ class Agent:
         if http := self._http:
             http.start_answering(node, self._ledger.path)
 
+    def _report_ready(self, node: str, path: str) -> None:
+        """Report that the agent is ready once it has its tags, without which messages go through Serf."""
+        assert self._tag_keeper is not None
+        self._tag_keeper.is_ready.wait(_READY_TIMEOUT_S)
+        if self._stopping.is_set():
+            return
+        own_agent_unavailable.clear()
+        status = (
+            f"voting as {node}" if self._votes or self._sets_voter_tag else f"serving as the non-voter {node}"
+        )
+        if not self._votes:
+            self._record_follower.fetch_soon()
+        logger.info("%s with %s", status, path)
+        _notify_systemd(f"READY=1\nSTATUS={status}")
+
     def _start_tag_keeper(self, serf: SerfClient, node: str) -> None:
-        """Set the voter tag. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
-        voter_tags = VoterTags(self._settings, node, may_vote=True)
+        """Set the tags. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
+        voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag)
+        voter_tags.changes(tags_of(serf, node))  # fails the start if the voter tag cannot be set
         self._board.is_leaving = lambda: voter_tags.is_leaving
-        keeper = VoterTagKeeper(voter_tags, node)
-        keeper.ensure_tag(serf)
-        self._tag_keeper = keeper
-        start_thread("voter tag", keeper.run, self._connect, self._stopping)
+        self._tag_keeper = TagKeeper(
+            partial(self._connect_as, node), voter_tags, self._settings.namespace, node
+        )
+        start_thread("tags", self._tag_keeper.run, self._stopping)
 
     def _open_voter(self, node: str) -> None:
         """Open and check the ledger, and start the two threads that write beside the voter."""
@@ -414,6 +473,7 @@ class Agent:
         with self._reloading:
             self._start_notifying(node)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
+        start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
         start_thread("orphans", self._give_back_orphans, node)
         start_thread("rejoin", self._tender.call_absent_voters)
         start_thread("record", self._record_follower.run)
@@ -445,9 +505,9 @@ class Agent:
         direct = self._settings.direct or DirectSettings()
         namespace = self._settings.namespace
         state_dir = self._settings.state_dir
+        assert self._tag_keeper is not None
         if not direct.enabled:
-            with suppress(PolityError), self._connect() as serf:
-                withdraw(serf, namespace, node)
+            self._tag_keeper.publish(None)
             return
 
         def open_voter() -> Voter:
@@ -457,28 +517,23 @@ class Agent:
             ledger.let_log_grow()  # the main thread's voter truncates the log
             return Voter(ledger, namespace, on_change=self._wake_waiters)
 
-        def connect() -> SerfClient:
-            # The exchange may reach a restarted Serf first, and must not publish its tag under another name.
-            with ExitStack() as on_error:
-                serf = on_error.enter_context(self._connect())
-                if self._check_name(serf) != node:
-                    raise SerfUnreachable(f"the Serf node name is no longer {node}")
-                on_error.pop_all()
-            return serf
-
+        departures = departure_topics(Departures(state_dir, namespace, node).answer)
         self._exchange = Exchange(
             node=node,
             namespace=namespace,
             path=file_of(state_dir, namespace, node, "socket"),
             open_voter=open_voter,
-            connect=connect,
+            connect=partial(self._connect_as, node),
+            publish=self._tag_keeper.publish,
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
-            on_announcement=lambda message: self._wake_readers(UserEvent(namespace, 0, message, False)),
+            on_announcement=self._handle_announcement,
             lender=RunFileService(state_dir, namespace, node),
             answer_beat=self._beats.answer,
-            topics=ChainMap(self._notify_topics, self._board.topics, output_topics(self._settings)),
+            topics=ChainMap(
+                self._notify_topics, self._board.topics, output_topics(self._settings), departures
+            ),
             listen_to_run=self._board.connection,
         )
         start_thread(
@@ -533,6 +588,15 @@ class Agent:
             on_error.pop_all()
         return serf
 
+    def _connect_as(self, node: str) -> SerfClient:
+        """Connect to Serf, unless it has restarted under another name. That node must not get our tags."""
+        with ExitStack() as on_error:
+            serf = on_error.enter_context(self._connect())
+            if self._check_name(serf) != node:
+                raise SerfUnreachable(f"the Serf node name is no longer {node}")
+            on_error.pop_all()
+        return serf
+
     def _connect(self) -> SerfClient:
         return connect_to_serf(self._settings)
 
@@ -543,6 +607,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     log_to_stderr("polity agent")
     end_on_shortage()
     leave_no_lock_file()
+    own_agent_unavailable.set()
     agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag)
     agent.run()
     if not agent.is_terminated:

@@ -7,7 +7,10 @@ quorum has seen the node return, no quorum reports that it has left.
 from polity_cli.client.session import Session
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Response
-from polity_cli.transport.serf_queries import RELAY_FACTOR
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.departures import DEPARTURES, payloads
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.transport.serf_queries import RELAY_FACTOR, node_filter
 from polity_cli.voter.departures import NO, YES, query_name
 
 _TIMEOUTS_S = (1.0, 10.0)
@@ -20,16 +23,22 @@ def has_left(session: Session, name: str) -> bool:
     alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
     query = query_name(session.namespace)
     payload = name.encode(errors="surrogateescape")
-    answers: dict[str, bytes] = {}
+    voters = alive.intersection(entry.node for entry in electorate.voters)
+    answers = payloads(session.ask_agents(voters, DEPARTURES, {"payload": payload}, Deadline(ANSWER_S)))
 
     def is_quorum(*, if_silent: bytes) -> bool:
         agree = {node for node in alive if answers.get(node, if_silent) == YES}
         return electorate.is_quorum({e.voter for e in electorate.voters if e.node in agree})
 
+    if is_quorum(if_silent=NO):
+        return True
     for timeout_s in _TIMEOUTS_S:
         if not is_quorum(if_silent=YES):
             break
-        with session.serf.query(query, payload, relay_factor=RELAY_FACTOR, timeout_s=timeout_s) as records:
+        silent = node_filter(voters - answers.keys(), len(payload))
+        with session.serf.query(
+            query, payload, filter_nodes=silent, relay_factor=RELAY_FACTOR, timeout_s=timeout_s
+        ) as records:
             for record in records:
                 if isinstance(record, Response):
                     answers[record.node] = record.payload

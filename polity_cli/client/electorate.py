@@ -6,16 +6,14 @@ from contextlib import suppress
 from polity_cli.client import queries
 from polity_cli.client.broadcast import two_polities
 from polity_cli.client.session import Session
-from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, Read, RunEnd
+from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, RunEnd
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.survey import QUICK_ASKS
-from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import NoQuorum, SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-from polity_cli.wire import codec
+from polity_cli.transport.announcements import epoch_notice
 
 
 def roll_call(
@@ -91,10 +89,9 @@ def is_voter(session: Session) -> bool:
 
 
 def gossip_epoch(session: Session, electorate: Electorate) -> None:
-    """Notify non-voters of a new voter list, with a message that has no side effects in any version."""
-    read = Read(bytes(ID_BYTES), electorate.polity, electorate.epoch, ELECTORATE)
+    """Notify non-voters of a new voter list."""
     with suppress(SerfError):  # the next announcement tells them too
-        session.serf.event(session.namespace, codec.encode(read))
+        session.voters.network.announce(epoch_notice(electorate.polity, electorate.epoch))
 
 
 def reread_electorate(session: Session) -> Electorate:

@@ -63,6 +63,8 @@ def run_founding(
 ) -> BootstrapOutcome:
     """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
     voters.start()
+    nodes = tuple(nodes)
+    voters.recipients.update(nodes)
     first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
     try:
         outcome = voters.drive(

@@ -61,6 +61,17 @@ class ElectorateRecords:
         listed = {entry.node for entry in self.current.voters}
         return (tagged - spares_in(members, self.current)) | listed | self._voters.recipients
 
+    def known_voters(self) -> set[str]:
+        """Return the nodes that are on the voter list, or on one that the current operation has used."""
+        listed = self.current.voters if self.current else ()
+        return {entry.node for entry in listed} | self._voters.recipients
+
+    def is_quorum(self, nodes: Collection[str]) -> bool | None:
+        """Return whether the voters on these nodes are a quorum, or None if there is no voter list."""
+        if self.current is None:
+            return None
+        return self.current.is_quorum({entry.voter for entry in self.current.voters if entry.node in nodes})
+
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
         if self.stored() is None:

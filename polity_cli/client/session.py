@@ -95,6 +95,8 @@ class Session:
         self._network = connections.network
         self._network.serial_entries = voters.rollbacks.serial_entries
         self._network.choose_nodes = self.records.choose_nodes
+        self._network.known_voters = self.records.known_voters
+        self._network.is_quorum = self.records.is_quorum
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
         if holding is not None:

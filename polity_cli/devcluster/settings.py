@@ -70,6 +70,8 @@ class Settings:
             # No automatic changes of the electorate, unless `env` enables them.
             "POLITY_TEND": "0",
         }
+        if "event_handlers" not in self.serf_config:  # no handler could miss a join
+            node_variables["POLITY_JOIN_WAIT"] = "0"
         if self.rpc_auth is not None:
             node_variables["SERF_RPC_AUTH"] = self.rpc_auth
         return inherited | node_variables | dict(self.env)

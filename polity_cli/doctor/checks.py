@@ -16,6 +16,7 @@ from polity_cli.doctor.address import check_address, configured_address, join_co
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
+from polity_cli.doctor.handlers import check_handlers
 from polity_cli.doctor.holders import check_holders
 from polity_cli.doctor.identity import suspicion
 from polity_cli.doctor.jobs import check_jobs
@@ -128,6 +129,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         has_ledger = all(finding.level != FAIL for finding in ledger_findings)
         yield from check_voter(settings, serf, node, has_ledger=has_ledger)
     yield from check_direct(settings, serf, node)
+    yield from check_handlers(serf, config)
     yield check_voters_table(settings.reconcile)
     yield from check_tables(settings, node, serf.stats().get("event_handlers", {}))
     with Client(settings, serf=serf, uses_ledger=False) as client:  # the ledger may be damaged

@@ -19,7 +19,9 @@ from polity_cli.membership.rescue import reports_on
 from polity_cli.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
+from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.types import Done, Response
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
@@ -145,8 +147,7 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     timeout_s = _BUSY_TIMEOUT_S if program and has_ledger else ANSWER_S
     answers: list[bytes] = []
     if program == "polity agent":
-        # Serf logs an error if a client disconnects before its query times out. So try a short query first.
-        answers, took_ms = _ask_voter(settings, serf, node, _MORE_ANSWERS_S)
+        answers, took_ms = _ask_agent(settings, serf, node)
     if not answers:
         answers, took_ms = _ask_voter(settings, serf, node, timeout_s)
     if not answers:
@@ -156,6 +157,23 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
         text = f"one query to {node} received {len(answers)} answers"
         yield Finding("answers", WARN, text, "if two nodes have this name, rename one of them")
     yield from _check_answer(settings, node, answers[0], took_ms)
+
+
+def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[bytes], float]:
+    """Like `_ask_voter`, but through the agent's socket, so that no event handler is started."""
+    started = monotonic()
+    deadline = Deadline(ANSWER_S)
+    agent = find_agent(serf, settings.state_dir, settings.namespace, node)
+    with suppress(OSError), closing(AgentLink(agent)) as link:
+        asked = link.ask(codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0)), [node])
+        while link.is_open and deadline.left_s():
+            if (reply := link.next()) is None:
+                link.wait(deadline.left_s())
+                continue
+            number, _, answer = reply
+            if number == asked:
+                return [answer] if answer else [], (monotonic() - started) * 1000
+    return [], 0.0
 
 
 def _ask_voter(
@@ -180,8 +198,7 @@ def _ask_voter(
         if isinstance(record, Response):
             if not answers:
                 took_ms = (monotonic() - started) * 1000
-                if timeout_s > _MORE_ANSWERS_S:
-                    deadline = monotonic() + _MORE_ANSWERS_S
+                deadline = monotonic() + _MORE_ANSWERS_S
             answers.append(record.payload)
     return answers, took_ms
 
@@ -194,14 +211,14 @@ def has_handler(settings: Settings, serf: SerfClient) -> bool:
 
 def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
     """The program that should answer queries on this node; empty if there seems to be none."""
-    if has_handler(settings, serf):
+    if has_hook(serf.stats().get("event_handlers", {}), settings.namespace):
         return "event handler"
     try:
         AgentLink(find_agent(serf, settings.state_dir, settings.namespace, node)).close()
     except PermissionError:
         return "polity agent"
     except OSError:
-        return ""
+        return "event handler" if has_handler(settings, serf) else ""
     return "polity agent"
 
 

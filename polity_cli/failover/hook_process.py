@@ -29,17 +29,20 @@ def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     """Run the failover service until the roles are settled; return the exit code."""
     # Imported here so that `main` logs an import that fails in the middle of an upgrade.
     from polity_cli.config.settings import load  # noqa: PLC0415
-    from polity_cli.failover.service import FailoverService  # noqa: PLC0415
+    from polity_cli.failover.service import FailoverService, request_events  # noqa: PLC0415
 
     if not os.path.isdir(state_dir):
         return 0  # the node was removed, and another cluster's agent may use its address by now
     stop_signal = StopSignal()
+    settings = load(state_dir=state_dir, namespace=namespace)
     service = FailoverService(
-        load(state_dir=state_dir, namespace=namespace),
+        settings,
         stop_signal,
         is_settled=event in ("member-failed", "member-leave"),
     )
     service.run_after_event()
+    if settings.roles and not stop_signal.is_set():
+        request_events(settings)
     return 128 + stop_signal.number if stop_signal.number else 0
 
 

@@ -3,19 +3,24 @@
 A lock file in the state directory ensures that only one process per node manages failover at a time.
 """
 
-from contextlib import closing
+from contextlib import closing, suppress
 from io import FileIO
 
 from polity_cli.client.client import Client
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of, unwritable
 from polity_cli.config.settings import Settings
-from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfTimeout, SerfUnreachable
+from polity_cli.errors import NotFounded, PolityError, SerfAuthError, SerfError, SerfTimeout, SerfUnreachable
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.failover.schedule import RETRY_S
+from polity_cli.serf.join_window import wait_for_join_window
+from polity_cli.serf.tags import change_tags, excess_bytes, tags_of
 from polity_cli.system import locks
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
+from polity_cli.transport.endpoint import events_tag, tag_name
 
 _LOCK_TIMEOUT_S = 0.3
 """Other processes take the lock for an instant, to see whether it is free."""
@@ -33,6 +38,19 @@ def lock_failover(state_dir: str, namespace: str, node: str) -> FileIO | None:
     except OSError as error:
         raise unwritable(path, error) from error
     return None if fd is None else FileIO(fd)
+
+
+def request_events(settings: Settings) -> None:
+    """Tag a node that has a hook but does not vote, so that agents announce vacancies through Serf."""
+    namespace = settings.namespace
+    request = {events_tag(namespace): "hook"}
+    with suppress(SerfError), connect_to_serf(settings) as serf:  # the next member event tries again
+        node = node_name(serf)
+        tags = tags_of(serf, node)
+        if tags.keys().isdisjoint((namespace, tag_name(namespace), *request)):
+            wait_for_join_window(serf, node, is_urgent=False)
+            if not excess_bytes({**tags_of(serf, node), **request}):
+                change_tags(serf, request)
 
 
 class FailoverService:

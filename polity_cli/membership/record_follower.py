@@ -1,8 +1,9 @@
 """Keeps the voter list up to date on a node that does not vote.
 
 Voters receive each new list from the node that makes the change. A non-voter fetches it when its agent
-starts, and when Serf delivers a message from a later epoch. Each change ends with such a message
-(`client/electorate.py`), and each announcement is one too. At other times a non-voter sends nothing.
+starts, when it receives a message from a later epoch, and when a voter rejoins, because a partition may have
+hidden that message. Each change ends with such a message (`client/electorate.py`), and each announcement is
+one too. At other times a non-voter sends nothing.
 """
 
 import random
@@ -59,7 +60,7 @@ class RecordFollower:
             return
         self._is_due.clear()
         with self._client.session(self._stop) as session:
-            if not may_query:
+            if not may_query or not any(node.is_live_voter for node in session.members()):
                 session.spare_serf()
             fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
         self._on_learned()

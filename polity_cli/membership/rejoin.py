@@ -23,7 +23,7 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import NamedTuple
 
-from polity_cli.client.local import node_name, stored_electorate
+from polity_cli.client.local import find_agent, node_name, stored_electorate
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.membership.absences import VoterMemory
@@ -34,10 +34,14 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.snapshot import SerfSnapshot, read_snapshot
 from polity_cli.serf.types import Member, Response
 from polity_cli.system import locks
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.threads import run_in_thread
+from polity_cli.transport import questions
+from polity_cli.transport.departures import DEPARTURES, payloads
+from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.port import Node
-from polity_cli.transport.serf_queries import VOTER_TAG, node_of
+from polity_cli.transport.serf_queries import VOTER_TAG, node_filter, node_of
 from polity_cli.transport.spares import spares_in
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import ASKS_ADDRESS, NO, query_name
@@ -126,6 +130,7 @@ class Rejoiner:
         self._ledger_path = ledger_path(state_dir, namespace, self._node)
         self._file = AddressBook(state_dir, namespace, self._node)
         self._memory = VoterMemory(state_dir, namespace, self._node)
+        self._agent = find_agent(serf, state_dir, namespace, self._node)
         self._lock: int | None = None
         self._book: dict[str, str] = {}
         self._asked_s: dict[str, float] = {}
@@ -214,8 +219,20 @@ class Rejoiner:
             return ""
         self._asked_s[name] = monotonic()
         payload = ASKS_ADDRESS + name.encode(errors="surrogateescape")
-        with self._serf.query(query_name(self._namespace), payload, timeout_s=_ANSWER_S) as records:
-            answers = {record.payload for record in records if isinstance(record, Response)}
+        peers = peers_of(self._serf, self._namespace)
+        others = view.alive.keys() - {self._node}
+        agents = sorted(others & peers.keys(), key=lambda node: node not in view.enrolled)[:_MOST_CALLS]
+        question = questions.question(DEPARTURES, {"payload": payload})
+        direct = payloads(questions.ask(self._agent, lambda: peers, agents, question, Deadline(_ANSWER_S)))
+        answers = set(direct.values())
+
+        # A query starts unfiltered handlers, so it is only for voters with a hook or an older agent.
+        silent = (others & view.enrolled) - direct.keys()
+        if answers <= {NO} and (silent or not direct):
+            nodes = node_filter(silent, len(payload)) if direct else []
+            query = query_name(self._namespace)
+            with self._serf.query(query, payload, filter_nodes=nodes, timeout_s=_ANSWER_S) as records:
+                answers = {record.payload for record in records if isinstance(record, Response)}
         return min(answers - {NO, b""}, default=b"").decode(errors="replace")
 
     def _join_any(self, addresses: Collection[str], alive: Collection[str]) -> None:

@@ -1,55 +1,136 @@
-"""Keeps the voter tag on this node for `polity agent --vote`.
+"""Sets all Serf tags of `polity agent`, and restores them when a Serf restart or reload has dropped them.
 
-The tag is set by RPC, so Serf's configuration needs no change. Serf drops such tags when it restarts or
-reloads, which is why the tag has to be restored.
+Each change starts the `member-update` handlers of all nodes, so the tags are set in one call. That call waits
+until it cannot hide a `member-join` (`serf/join_window.py`).
 """
 
-import re
-from collections.abc import Callable
+import os
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 
-from polity_cli.client.local import node_name
-from polity_cli.errors import PolityError, SerfUnreachable
+from polity_cli.errors import PolityError, SerfRequestError, SerfUnreachable
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.tags import change_tags
+from polity_cli.serf.join_window import wait_for_join_window
+from polity_cli.serf.tags import MAX_TAG_BYTES, change_tags, excess_bytes, tags_of
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
+from polity_cli.transport.endpoint import Endpoint, events_tag, tag_name
+from polity_cli.transport.serf_queries import VOTER_TAG
 
 _CHECK_EVERY_S = 20.0
-"""Member events normally trigger the check, but Serf drops events when it is busy."""
+"""A change of the node's tags normally triggers the check, but Serf drops log lines when it is busy."""
+_RETRY_S = 1.0
+_ENDPOINT_TIMEOUT_S = 5.0
+"""The direct port opens within a second. If it does not, the voter tag is set without it."""
+_SET_BY_AGENT = "agent"
+"""The value of the events tag that the agent may delete again, unlike an operator's."""
 
 
-class VoterTagKeeper:
-    """Sets the voter tag of one node, and restores it whenever it is missing."""
+class TagKeeper:
+    """Maintains the tags of one node. `connect` must fail if Serf's node has another name.
 
-    def __init__(self, voter_tags: VoterTags, node: str) -> None:
+    `is_ready` is set once the first change is made. If that only replaces the previous agent's endpoint, it
+    is set beforehand, so that a restart does not wait for gossip.
+    """
+
+    def __init__(
+        self, connect: Callable[[], SerfClient], voter_tags: VoterTags, namespace: str, node: str
+    ) -> None:
+        self.is_ready = threading.Event()
+        self._connect = connect
         self._voter_tags = voter_tags
+        self._namespace = namespace
+        self._direct_tag = tag_name(namespace)
         self._node = node
+        self._endpoint: Endpoint | None = None
+        self._knows_endpoint = threading.Event()
+        self._refusals = 0
         self._wakeup = Wakeup()
 
-    def ensure_tag(self, serf: SerfClient) -> None:
-        """Set the tag unless the node has it. Raises SerfError, and BadConfiguration."""
-        if node_name(serf) != self._node:
-            return  # the agent is about to restart under the new name
-        for member in serf.members_filtered(name=re.escape(self._node)):
-            if changes := self._voter_tags.changes(member.tags):
-                change_tags(serf, changes)
+    def publish(self, endpoint: Endpoint | None) -> None:
+        """Set the endpoint for direct connections, or None if the agent accepts none. Does not block."""
+        if endpoint != self._endpoint or not self._knows_endpoint.is_set():
+            self._endpoint = endpoint
+            self._knows_endpoint.set()
+            self.check_soon()
 
     def check_soon(self) -> None:
-        """Make `run` check the tag without waiting for its next regular check."""
+        """Make `run` check the tags without waiting for its next regular check."""
         self._wakeup.wake()
 
-    def run(self, connect: Callable[[], SerfClient], stop: Stop) -> None:
-        """Restore the tag until `stop` is set. Use a thread, because Serf can take seconds to set a tag."""
+    def run(self, stop: Stop) -> None:
+        """Maintain the tags until `stop` is set. Use a thread, because Serf can take seconds to set them."""
+        self._knows_endpoint.wait(_ENDPOINT_TIMEOUT_S)
         failures = 0
         while not stop.is_set():
             try:
-                with connect() as serf:
-                    self.ensure_tag(serf)
-                failures = 0
-            except SerfUnreachable:
-                pass  # the agent logs this, and calls `check_soon` when Serf is back
+                with self._connect() as serf:
+                    while not stop.is_set():
+                        self.ensure_tags(serf)
+                        failures = 0
+                        self._wakeup.sleep(_CHECK_EVERY_S)
+            except SerfUnreachable:  # the voter logs this
+                self._wakeup.sleep(_RETRY_S)
             except PolityError as error:
                 failures += 1
-                logger.warning("cannot restore the voter tag: %s", error, extra=occurrence(failures))
-            self._wakeup.sleep(_CHECK_EVERY_S)
+                logger.warning("cannot set this node's Serf tags: %s", error, extra=occurrence(failures))
+                self.is_ready.set()
+                self._wakeup.sleep(_CHECK_EVERY_S)
+
+    def ensure_tags(self, serf: SerfClient) -> None:
+        """Make the changes that the node's tags need. Raises SerfError, and BadConfiguration."""
+        tags = tags_of(serf, self._node)
+        if changes := self._changes(tags):
+            # Other agents cannot connect while the tag has an old token.
+            replaces_endpoint = self._direct_tag in tags and self._direct_tag in changes
+            if os.environ.get("POLITY_JOIN_WAIT") != "0":
+                with self._connect() as log_connection:
+                    wait_for_join_window(log_connection, self._node, is_urgent=replaces_endpoint)
+            if replaces_endpoint and self._namespace not in changes:
+                self.is_ready.set()
+            self._apply(serf, tags_of(serf, self._node))
+        self.is_ready.set()
+
+    def _changes(self, tags: Mapping[str, str]) -> dict[str, str]:
+        wanted = self._voter_tags.changes(tags)
+        if self._knows_endpoint.is_set():
+            wanted[self._direct_tag] = str(self._endpoint or "")
+            # Without any tag, other agents would take this node for one that does not use polity.
+            is_hidden = self._endpoint is None and {**tags, **wanted}.get(self._namespace) != VOTER_TAG
+            if tags.get(events_tag(self._namespace), _SET_BY_AGENT) == _SET_BY_AGENT:
+                wanted[events_tag(self._namespace)] = _SET_BY_AGENT if is_hidden else ""
+        return {name: value for name, value in wanted.items() if tags.get(name, "") != value}
+
+    def _apply(self, serf: SerfClient, tags: Mapping[str, str]) -> None:
+        changes = self._changes(tags)
+        kept = {name: value for name, value in tags.items() if name not in changes}
+        if excess := excess_bytes(kept | {name: value for name, value in changes.items() if value}):
+            changes = self._voter_tags.changes(tags)
+            if not self._refusals or self._direct_tag in tags:
+                changes[self._direct_tag] = ""  # an earlier agent may have left it in Serf's `tags_file`
+            self._log_refusal(
+                f"the tags would exceed {MAX_TAG_BYTES} bytes; shorten the others by {excess} bytes"
+            )
+        try:
+            if changes:
+                change_tags(serf, changes)
+        except SerfRequestError as error:
+            if "exceeds limit" not in str(error):
+                raise
+            # Another client has just added a tag. Serf would not start with the rejected tags in its
+            # `tags_file`, and any change rewrites that file.
+            self._log_refusal(str(error))
+            with suppress(SerfRequestError):
+                serf.tags(delete=[self._direct_tag])
+
+    def _log_refusal(self, reason: str) -> None:
+        self._refusals += 1
+        logger.warning(
+            "other nodes cannot connect directly to this `polity agent`, because Serf rejected the tag %s: "
+            "%s",
+            self._direct_tag,
+            reason,
+            extra=occurrence(self._refusals),
+        )

@@ -323,6 +323,11 @@ class SerfClient:
         """
         stream.stop()
 
+    def wake_streams(self) -> None:
+        """Make other threads' current waits for a record of this client's streams time out at once."""
+        self._connection("stats").wakeups += 1
+        self.stats()  # the reply wakes the thread that is reading the socket
+
     def leave(self, *, timeout_s: float | None = None) -> None:
         """Make the agent leave its cluster and exit, which closes the connection.
 

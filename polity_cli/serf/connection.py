@@ -161,6 +161,8 @@ class Connection:
         self.addr = addr
         self.timeout_s = timeout_s
         self.buffer_records = buffer_records
+        self.wakeups = 0
+        """Counts the calls of `SerfClient.wake_streams`."""
         self.lock = threading.Condition()
         self._write_lock = threading.Lock()
         self._decoder = Decoder()

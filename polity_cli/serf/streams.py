@@ -52,7 +52,12 @@ class Stream(Receiver, Generic[T]):
             SerfProtocolError: The agent sent an invalid record.
             SerfUnreachable: The connection was lost.
         """
-        self.conn.read_until(self.ready, None if timeout_s is None else monotonic() + timeout_s)
+        wakeups = self.conn.wakeups
+
+        def is_over() -> bool:
+            return self.ready() or self.conn.wakeups != wakeups
+
+        self.conn.read_until(is_over, None if timeout_s is None else monotonic() + timeout_s)
         with self.conn.lock:
             if self._records:
                 return self._records.popleft()

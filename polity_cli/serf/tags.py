@@ -4,6 +4,7 @@ Serf writes its `tags_file` before it checks the limit, and does not start again
 limit. So a client must check the size first.
 """
 
+import re
 from collections.abc import Mapping
 
 import msgpack
@@ -23,13 +24,13 @@ def excess_bytes(tags: Mapping[str, str]) -> int:
     return max(0, 1 + len(encoded) - MAX_TAG_BYTES)
 
 
-def set_tag(serf: SerfClient, name: str, value: str) -> None:
-    """Set a tag whose size the caller has checked with `excess_bytes`. Raises SerfError."""
-    change_tags(serf, {name: value})
+def tags_of(serf: SerfClient, node: str) -> Mapping[str, str]:
+    """Return the tags of a node, which are empty if Serf does not know it. Raises SerfError."""
+    return next((member.tags for member in serf.members_filtered(name=re.escape(node))), {})
 
 
 def change_tags(serf: SerfClient, changes: Mapping[str, str]) -> None:
-    """Like `set_tag`, for several tags in one update. An empty value deletes the tag."""
+    """Change tags in one update, after a check with `excess_bytes`. An empty value deletes the tag."""
     values = {name: value for name, value in changes.items() if value}
     try:
         serf.tags(values, delete=[name for name in changes if name not in values])

@@ -41,6 +41,8 @@ class _AgentAccess(NamedTuple):
 
 _proven: dict[tuple[str, str], _AgentAccess] = {}
 """The agents that this process has authenticated. The cache keeps them reachable while Serf is down."""
+_reached: set[tuple[str, str]] = set()
+"""The agents to whose private sockets this process has connected."""
 
 
 def proof(token: str, purpose: str) -> bytes:
@@ -103,11 +105,18 @@ class AgentAddress:
         """Whether a call of `connect_shared` has found that the node has an agent, running or not."""
         return bool(self._token) or self._key in _proven
 
+    @property
+    def was_reached(self) -> bool:
+        """Whether this process has ever been connected to an agent at this address."""
+        return self._key in _reached or self._key in _proven
+
     def connect(self) -> tuple[socket.socket, Handshake | None]:
         """Return a non-blocking connection for messages. Raises OSError."""
         try:
             with socket_address(self.path) as address:
-                return _connect(address), None
+                sock = _connect(address)
+            _reached.add(self._key)
+            return sock, None
         except (FileNotFoundError, NotADirectoryError, PermissionError):
             with suppress(OSError):
                 return self.connect_shared(MESSAGES)

@@ -6,10 +6,14 @@ have not replied yet (`exchange/silence.py`), or if the agent itself does not re
 handle a message twice, so either reply may arrive first.
 
 A voter that is only slow gets neither a query nor a retry, because it already has the message.
+
+A query starts the unfiltered handlers of each node that it reaches. Once a quorum has answered directly, it
+therefore goes only to the missing voters, and not even to those whose agent is known to be stopped.
 """
 
 import select
 import socket
+import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from time import monotonic
@@ -18,7 +22,6 @@ import msgpack
 
 from polity_cli.consensus.messages import (
     AcceptMany,
-    Announce,
     AskEnd,
     AskQueue,
     ListBallots,
@@ -31,9 +34,11 @@ from polity_cli.consensus.messages import (
     RenewMany,
 )
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.greenlets import native_poll
 from polity_cli.system.log import logger
 from polity_cli.transport.access import AgentAddress, Handshake
+from polity_cli.transport.announcements import Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.wire import codec
@@ -42,6 +47,8 @@ from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
 
 NOTICE = 0
 """The request number reserved for the agent's notices. Older versions ignore them."""
+ABSENT = pack([NOTICE])
+"""Marks a notice about a node whose agent is not running. Older versions only stop waiting for that node."""
 HEARTBEAT_S = 0.06
 """How often the agent shows a waiting process that it is alive."""
 QUERY_AFTER_S = 0.25
@@ -62,13 +69,16 @@ _PROOF_TIMEOUT_S = 2.0
 MEMBERS_CACHE_S = 1.0
 """Serf itself needs several seconds to notice a failed node."""
 
+own_agent_unavailable = threading.Event()
+"""Set in `polity agent` while it starts or stops. Its threads then retry, instead of querying Serf."""
+
 
 def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNetwork":
     """Return a transport that uses Serf, and also this node's agent whenever that listens."""
     link = AgentLink(agent, is_optional=True)
-    return DirectNetwork(
-        link, SerfFallback(serf, namespace, lambda: link.is_open), patience_s=AGENT_PATIENCE_S
-    )
+    by_serf = SerfFallback(serf, namespace, lambda: link.is_open)
+    by_serf.needs_events = lambda: not agent.was_reached
+    return DirectNetwork(link, by_serf, patience_s=AGENT_PATIENCE_S)
 
 
 def is_served(agent: AgentAddress | str) -> bool:
@@ -234,7 +244,9 @@ class _SentRequest:
         self.again = again
         self.asked = asked
         self.silent = set(asked)
+        self.answered: set[str] = set()
         self.unreachable: set[str] = set()
+        self.absent: set[str] = set()
         self.sent_at_s = now_s
         self.is_about_many = isinstance(message, _MANY)
         self.wait_s = max(wait_s, _MANY_QUERY_AFTER_S) if self.is_about_many else wait_s
@@ -259,6 +271,7 @@ class _SentRequest:
         """Record that a node has answered, or else that no direct answer can be expected from it."""
         if has_answered:
             self.silent.discard(node)
+            self.answered.add(node)
         else:
             self.unreachable.add(node)
         if self.silent <= self.unreachable or 2 * len(self.unreachable & self.asked) >= len(self.asked):
@@ -272,7 +285,8 @@ class DirectNetwork:
     `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
     are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
     `choose_nodes` selects the recipients of a message among Serf's members. If it returns none, the agent
-    chooses them.
+    chooses them. `known_voters` returns the nodes that the operation needs even if they lack the voter tag.
+    `is_quorum` returns whether some nodes are a quorum, or None if the voter list is unknown.
     """
 
     def __init__(
@@ -286,6 +300,8 @@ class DirectNetwork:
         self.own_voter = ""
         self.enrolled: set[str] = set()
         self.choose_nodes: Callable[[Collection[Node]], set[str]] = lambda members: set()
+        self.known_voters: Callable[[], set[str]] = set
+        self.is_quorum: Callable[[Collection[str]], bool | None] = lambda nodes: None
         self.spares_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._patience_s = patience_s
@@ -355,14 +371,17 @@ class DirectNetwork:
         if under_way and self._link.is_open:
             self._repeat(message, self._addressees(message, nodes) - under_way, earlier)
             return
+        if again and not nodes and (untagged := self._untagged_voters()):
+            nodes = sorted(self._voters() | untagged)
         number = self._ask_agent(message, nodes or sorted(self.choose_nodes(self.last_members)))
         if number is None:
             self._ask_by_serf(message, again)
             return
         request = self._add_request(number, message, again, self._addressees(message, nodes))
         self._has_heard_agent = False
-        # A repeat needs Serf, because a voter may be unknown to the agent.
-        if not request.is_about_many and (self._is_agent_silent or again):
+        # Gossip may still reach voters that Serf does not show as alive.
+        lacks_voters = again and not isinstance(message, AskEnd) and not self._has_quorum(request.asked)
+        if not request.is_about_many and (self._is_agent_silent or lacks_voters):
             request.give_up()
         for other in earlier:
             if not other.is_queried:  # one query is enough for both
@@ -378,6 +397,14 @@ class DirectNetwork:
             request.again = True
         if nodes and (number := self._ask_agent(message, sorted(nodes))) is not None:
             self._add_request(number, message, True, nodes).is_queried = True
+
+    def _untagged_voters(self) -> set[str]:
+        alive = (node for node in self.last_members if node.status == MemberStatus.ALIVE)
+        return self.known_voters().intersection(node.name for node in alive if not node.votes)
+
+    def _has_quorum(self, nodes: set[str]) -> bool:
+        is_quorum = self.is_quorum(nodes)
+        return 2 * len(nodes & self._voters()) > len(self._voters()) if is_quorum is None else is_quorum
 
     def _addressees(self, message: Query, nodes: list[str]) -> set[str]:
         if nodes:
@@ -417,9 +444,11 @@ class DirectNetwork:
         self._requests.clear()
         self._by_serf.forget()
 
-    def _ask_by_serf(self, message: Query, again: bool) -> None:
+    def _ask_by_serf(self, message: Query, again: bool, only: Collection[str] = ()) -> None:
+        if own_agent_unavailable.is_set():
+            return
         with suppress(codec.TooLong):  # the message counts as lost, which operations tolerate
-            self._by_serf.ask(message, again=again)
+            self._by_serf.ask(message, again=again, only=only)
 
     def listen(self, timeout_s: float) -> Received | None:
         if not self._link.is_open and not self._requests:
@@ -454,7 +483,11 @@ class DirectNetwork:
             if not request.needs_query and request.silent == request.asked:
                 self._is_agent_silent = True
             request.needs_query = True
-            if request.is_queried or self.spares_serf:
+            if request.is_queried:
+                continue
+            has_quorum = self._has_quorum(request.answered)
+            missing = request.silent - request.absent
+            if self.spares_serf or (has_quorum and not missing):
                 request.is_queried = True
             elif self._link.is_open and not self._by_serf.has_room():
                 request.query_at_s = now_s + 2 * GOSSIP_TICK_S
@@ -466,7 +499,7 @@ class DirectNetwork:
                     sorted(request.silent),
                     sorted(request.unreachable),
                 )
-                self._ask_by_serf(request.message, request.again)
+                self._ask_by_serf(request.message, request.again, missing if has_quorum else ())
 
     def _wait(self, until_s: float) -> None:
         """Wait until the agent or Serf has an answer, but no longer than `until_s`."""
@@ -482,6 +515,10 @@ class DirectNetwork:
             number, node, answer = found
             self._is_agent_silent = False
             self._has_heard_agent = True
+            if number == NOTICE and answer == ABSENT:
+                for waiting in self._requests.values():
+                    waiting.absent.add(node)
+                continue
             if number == NOTICE:
                 self._take_notice(node, msgpack.unpackb(answer) if answer else [])
                 continue
@@ -534,11 +571,11 @@ class DirectNetwork:
         chosen = self.choose_nodes(self.last_members)
         return tagged & chosen if chosen else tagged
 
-    def announce(self, news: Announce) -> None:
+    def announce(self, news: Announcement) -> None:
         """Announce a decision, through the agent if possible, so that this process does not wait for Serf."""
         if self._link.is_open:
             self._link.ask(codec.encode(news), None)
-        else:
+        elif not own_agent_unavailable.is_set():
             self._by_serf.announce(news)
 
     @property

@@ -40,6 +40,11 @@ def tag_name(namespace: str) -> str:
     return f"{namespace}-direct"
 
 
+def events_tag(namespace: str) -> str:
+    """Return the name of the tag with which a node asks for all announcements as Serf events."""
+    return f"{namespace}-events"
+
+
 def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
     """The agents that have published an endpoint, by node. Raises SerfError."""
     found = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
@@ -48,13 +53,6 @@ def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
         for member, endpoint in found
         if endpoint is not None
     }
-
-
-def withdraw(serf: SerfClient, namespace: str, node: str) -> None:
-    """Remove the tag that an earlier agent of this node has left behind. Raises SerfError."""
-    tag = tag_name(namespace)
-    if any(member.name == node and tag in member.tags for member in serf.members()):
-        serf.tags(delete=[tag])
 
 
 @contextmanager

@@ -27,6 +27,9 @@ from polity_cli.transport.direct import AgentLink
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
 """Cancels a subscription. Older agents mistake it for a new one, so a reply identifies such an agent."""
+_ALL_ROLES = b"*" * KEY_LENGTH
+SUBSCRIBE_TO_ALL = SUBSCRIBE + _ALL_ROLES
+"""Asks for a copy of each announcement. Older agents confirm this, and then send nothing."""
 _NEWS = b"!"
 _WITH_TENURE = "+"
 """A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
@@ -39,6 +42,11 @@ An agent restarts within a second, but nodes with hooks never have one, and each
 """
 
 Reply = Callable[[bytes], object]
+
+
+def announcement_in(reply: bytes) -> bytes:
+    """Return the announcement in a reply to SUBSCRIBE_TO_ALL. It is empty in the first reply."""
+    return reply.removeprefix(_NEWS)
 
 
 class Subscribers:
@@ -88,6 +96,11 @@ class Subscribers:
     def has_any(self, key: bytes) -> bool:
         """Whether `notify` would wake a process. Any thread may call this."""
         return key[:KEY_LENGTH] in self._ranks
+
+    def announce(self, message: bytes) -> None:
+        """Pass an announcement to the subscribers of all roles."""
+        for reply in list(self._ranks.get(_ALL_ROLES, ())):
+            reply(_NEWS + message)
 
     def notify(self, news: bytes) -> None:
         """Wake the subscribers of a role, given by `places.key_of` or `places.news_of`."""

@@ -7,7 +7,7 @@ paths and return the answers of both.
 
 from typing import NamedTuple, Protocol
 
-from polity_cli.consensus.messages import Announce, Query, Reply
+from polity_cli.consensus.messages import Announce, Query, Read, Reply
 from polity_cli.serf.member_status import MemberStatus
 
 GOSSIP_TICK_S = 0.2
@@ -86,8 +86,8 @@ class Network(Protocol):
     def forget(self) -> None:
         """Stop expecting answers to earlier messages, because their operation is over."""
 
-    def announce(self, news: Announce) -> None:
-        """Announce a chosen tenure to all voters. There is no answer, and the message may get lost."""
+    def announce(self, news: Announce | Read) -> None:
+        """Announce a chosen tenure or voter list to all nodes. There is no answer, and it may get lost."""
 
     def members(self) -> tuple[Node, ...]:
         """Return the nodes that the failure detector knows. Their status may be wrong."""

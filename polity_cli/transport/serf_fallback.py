@@ -39,10 +39,10 @@ class SerfFallback(SerfNetwork):
         """Forget the members. The `voters` count as alive until Serf has listed its members again."""
         self._nodes = tuple(Node(name, MemberStatus.ALIVE, votes=True) for name in voters)
 
-    def ask(self, message: Query, *, again: bool) -> None:
+    def ask(self, message: Query, *, again: bool, only: Collection[str] = ()) -> None:
         if again or not (self._has_failed and self._is_optional()):
             try:
-                super().ask(message, again=again)
+                super().ask(message, again=again, only=only)
                 self._has_failed = False
             except SerfError as error:
                 self._tolerate(error)

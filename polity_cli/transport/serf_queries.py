@@ -11,11 +11,12 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from time import monotonic
 
-from polity_cli.consensus.messages import Announce, AskEnd, Query, Stand
+from polity_cli.consensus.messages import AskEnd, Query, Stand
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
+from polity_cli.transport.announcements import HAS_AGENT, Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.spares import auto_tag
 from polity_cli.wire import codec
@@ -53,6 +54,8 @@ class SerfNetwork:
         self._serf = serf
         self._namespace = namespace
         self.serial_entries: Callable[[], list[bytes]] = list
+        self.needs_events: Callable[[], bool] = lambda: True
+        """Whether the queries should make agents announce through Serf (`announcements.py`)."""
         self._sent_s: dict[Stream[QueryRecord], float] = {}
         """The queries that may still be answered, and when each was sent."""
         self._latency_s: dict[str, float] = {}
@@ -87,8 +90,8 @@ class SerfNetwork:
         self._sent_s.clear()
         self._own_vote = None
 
-    def ask(self, message: Query, *, again: bool) -> None:
-        """Send a message as a new query. Serf does not resend lost queries.
+    def ask(self, message: Query, *, again: bool, only: Collection[str] = ()) -> None:
+        """Send a message as a new query, to all nodes or `only` to some. Serf does not resend lost queries.
 
         A query reaches its own node at once and leaves it at the next gossip tick. If several candidates
         stood at the same time, each would therefore get its own vote first, and the vote would split. So a
@@ -97,13 +100,19 @@ class SerfNetwork:
         gossip message reaches.
         """
         serial_entries = self.serial_entries()
+        if not self.needs_events():
+            serial_entries = [HAS_AGENT, *serial_entries]
         self._own_vote = None
+        if nodes := node_filter(only, len(codec.encode(message))):
+            data = codec.encode_with_serials(
+                message, serial_entries, codec.QUERY_BYTES - _filter_bytes(nodes)
+            )
+            self._query(data, nodes=nodes, relay_factor=RELAY_FACTOR if again else 0)
+            return
         if isinstance(message, Stand) and not again and message.tenure.holder is not None:
             candidate = message.tenure.holder
             others = [node for node in self._nodes if node.name != candidate]
-            filter_bytes = max(
-                sum(len(node.name.encode()) + 3 for node in others), len(candidate.encode()) + 3
-            )
+            filter_bytes = max(_filter_bytes([node.name for node in others]), _filter_bytes([candidate]))
             room = codec.QUERY_BYTES - filter_bytes
             has_voter = any(node.is_live_voter for node in others)
             if has_voter and len(others) <= _MAX_OTHERS and len(codec.encode(message)) <= room:
@@ -181,7 +190,7 @@ class SerfNetwork:
     def message_bytes(self) -> int:
         return codec.QUERY_BYTES
 
-    def announce(self, news: Announce) -> None:
+    def announce(self, news: Announcement) -> None:
         """Send a user event, which Serf gossips to every node."""
         self._serf.event(self._namespace, codec.encode(news))
 
@@ -206,6 +215,15 @@ def node_of(member: Member, namespace: str) -> Node:
         _count(member.tags.get(expect_tag(namespace), "")),
         member.tags.get(auto_tag(namespace), ""),
     )
+
+
+def node_filter(nodes: Collection[str], payload_bytes: int) -> list[str]:
+    """Return the filter for a query to these nodes. It is empty, which means all, if they do not fit."""
+    return sorted(nodes) if payload_bytes + _filter_bytes(nodes) <= codec.QUERY_BYTES else []
+
+
+def _filter_bytes(nodes: Collection[str]) -> int:
+    return sum(len(node.encode(errors="surrogateescape")) + 3 for node in nodes)
 
 
 def expect_tag(namespace: str) -> str:

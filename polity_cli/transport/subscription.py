@@ -6,6 +6,10 @@ streaming client is one handler, and all scripts together are another. If a clie
 that precedes it in the list is running, the agent then sends the event to a closed channel and panics (seen
 with Serf 0.9.4 in `ipc_event_stream.go`, `HandleEvent`; the code is the same in 0.10).
 
+That needs an event that matches the client's filter, so subscriptions ask only for polity's own messages.
+While all of those travel over direct connections, the client can disconnect or be killed at any time. The
+rest of this applies only to a node that has a hook, or has just received such a message.
+
 A client that precedes the scripts is safe at the moment when an event reaches it: the scripts run next, and
 the list for the following event no longer contains the client. Therefore:
 
@@ -24,15 +28,17 @@ safely.
 
 import os
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
+from math import inf
 from time import monotonic
 from typing import TypeGuard
 
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
-from polity_cli.errors import SerfError, SerfProtocolError, SerfRequestError, SerfTimeout, SerfUnreachable
+from polity_cli.errors import SerfProtocolError, SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change, follow
+from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, QueryEvent
 from polity_cli.system.stop import Stop
@@ -44,6 +50,8 @@ _HANGS_AFTER_S = 1.0
 """A working Serf agent sends its statistics within milliseconds."""
 _PROBE_EVERY_S = 1.0
 """Each probe starts a hook, which may take most of a second."""
+_BUSY_S = 2.0
+"""After this long without one of polity's messages, no more are expected."""
 _EMPTY_STREAMS = 5
 # This event is never sent. Otherwise closing an empty stream would be as risky as closing a real stream.
 _NO_EVENT = "user:polity-parting-blank"
@@ -64,20 +72,30 @@ def subscribe(
 
     `more` are further filters for Serf's event stream.
 
-    `handle` gets the client that received the event, and None as the event after `tick_s` of silence. Events
-    keep arriving during the disconnect. A lost connection is reported to `on_change` and opened again; events
-    in between are lost. `votes` is True if `handle` answers queries. Raises the errors of `follow`.
+    `handle` gets the client that received the event, and None as the event after connecting and after
+    `tick_s` of silence. Events keep arriving during the disconnect. A lost connection is reported to
+    `on_change` and opened again; events in between are lost. `votes` is True if `handle` answers queries.
+    Raises the errors of `follow`.
     """
     is_connected = False
     disconnect: SafeDisconnect | None = None
+    last_event_s = -inf
+    newest: SerfClient
+
+    def open_connection() -> SerfClient:
+        nonlocal newest
+        newest = _open_empty_streams(connect())
+        return newest
 
     def changed(change: Change) -> None:
         nonlocal is_connected
         is_connected = change.connected
         on_change(change)
+        if change.connected:
+            handle(newest, None)
 
     following = follow(
-        lambda: _open_empty_streams(connect()),
+        open_connection,
         [f"query:{namespace}", f"user:{namespace}", *more],
         # While there is a connection, only a safe disconnect ends the subscription.
         wait=lambda timeout_s: not is_connected and stop.wait(timeout_s),
@@ -86,10 +104,13 @@ def subscribe(
     )
     with closing(following) as events:
         for client, event in events:
+            if event is not None:
+                last_event_s = monotonic()
             try:
                 if stop.is_set():
                     if disconnect is None or disconnect.client is not client:
-                        disconnect = _start_disconnect(client, namespace, votes=votes)
+                        is_busy = monotonic() < last_event_s + _BUSY_S
+                        disconnect = _start_disconnect(client, namespace, votes=votes, is_busy=is_busy)
                     if disconnect is None or disconnect.is_safe(event):
                         return
                 if disconnect is None or not disconnect.is_probe(event):
@@ -98,28 +119,24 @@ def subscribe(
                 continue  # `follow` notices, reports the error and connects again
 
 
-def wake_subscriber(client: SerfClient, namespace: str, node: str) -> None:
-    """Send this node a harmless query, so that `subscribe` notices its stop before the next tick."""
-    with suppress(SerfError):
-        client.query(namespace, _new_probe(), filter_nodes=[node], timeout_s=DISCONNECT_TIMEOUT_S)
-
-
 def _new_probe() -> bytes:
     return codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
 
 
-def _start_disconnect(client: SerfClient, namespace: str, *, votes: bool) -> "SafeDisconnect | None":
+def _start_disconnect(
+    client: SerfClient, namespace: str, *, votes: bool, is_busy: bool
+) -> "SafeDisconnect | None":
     """Start a safe disconnect. Returns None if the client may disconnect at any moment."""
     try:
         stats = client.stats(timeout_s=_HANGS_AFTER_S)
     except SerfTimeout:
         return None  # the agent hangs, so there is nothing to protect
-    # Without scripts any moment is safe, and finding the order by a query could take long. But the statistics
-    # omit scripts that were added by a reload. A voter therefore always sends the query: its own answer
-    # reveals the order quickly.
-    if not votes and not stats.get("event_handlers"):
-        return None
-    return SafeDisconnect(client, namespace, stats["agent"]["name"])
+    handlers = stats.get("event_handlers", {})
+    is_hook_node = has_hook(handlers, namespace)
+    # The statistics omit scripts that were added by a reload, so a busy voter probes even if they show none.
+    if is_hook_node or (is_busy and (votes or handlers)):
+        return SafeDisconnect(client, namespace, stats["agent"]["name"], repeats=is_hook_node)
+    return None
 
 
 def _open_empty_streams(client: SerfClient) -> SerfClient:
@@ -136,11 +153,13 @@ def _open_empty_streams(client: SerfClient) -> SerfClient:
 class SafeDisconnect:
     """Finds the moment at which a client may close its connection; see the top of this file.
 
-    `node` is the name of the agent's node.
+    `node` is the name of the agent's node. Unless it `repeats`, only one probe is under way at a time,
+    because probes would pile up behind a slow handler that is not a hook.
     """
 
-    def __init__(self, client: SerfClient, namespace: str, node: str) -> None:
+    def __init__(self, client: SerfClient, namespace: str, node: str, *, repeats: bool = True) -> None:
         self.client = client
+        self._repeats = repeats
         self._namespace = namespace
         self._node = node
         self._deadline = monotonic() + DISCONNECT_TIMEOUT_S
@@ -163,7 +182,7 @@ class SafeDisconnect:
                     return True
                 self._reshuffle_handlers()
                 self._send_probe()
-            elif monotonic() >= self._probed_s + _PROBE_EVERY_S:
+            elif not self._probes or (self._repeats and monotonic() >= self._probed_s + _PROBE_EVERY_S):
                 self._send_probe()
         except SerfTimeout:
             return True  # the agent hangs, so there is nothing to protect

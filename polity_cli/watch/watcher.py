@@ -1,7 +1,7 @@
 """Assembles a watcher: a poller, the outbox, and a delivery worker for each sink.
 
 `polity watch` calls `run_watcher`, and `polity agent` starts an `AgentWatcher` if its configuration has a
-table [watch]. Serf's events only speed a watcher up. Without them, the next regular poll finds the change.
+table [watch]. Announcements only speed a watcher up. Without them, the next regular poll finds the change.
 """
 
 import os
@@ -23,6 +23,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
+from polity_cli.watch.announcements import follow_agent
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
 from polity_cli.watch.poller import Ask, Poller, WakeUp, ask_quorum
@@ -129,7 +130,7 @@ def run_watcher(
 ) -> Exception | None:
     """Run a watcher until it fails or `stop` is set. Returns its `failure`; raises as `Watcher` does.
 
-    If the watcher `subscribes`, it receives Serf's events on a connection of its own. A caller that has the
+    If the watcher `subscribes`, it receives announcements from Serf and the agent. A caller that has the
     events already passes them to `wake_up`.
     """
     client = Client(settings, is_service=True)
@@ -140,6 +141,9 @@ def run_watcher(
         if subscribes:
             follow = partial(follow_events, settings, watcher.wake_up, stop=watcher.stopping)
             subscriber = start_thread("events", follow)
+            start_thread(
+                "announcements", follow_agent, settings, node, watcher.wake_up, plan.every_s, watcher.stopping
+            )
         watcher.start()
         while watcher.failure is None and not stop.wait(_FAILURE_CHECK_S):
             continue

@@ -53,6 +53,7 @@ def test_only_a_quorum_can_confirm_that_a_node_left(alive, rounds, expected):
     session = SimpleNamespace(
         serf=Serf(rounds),
         namespace="polity",
+        ask_agents=lambda *question: (),
         electorate=lambda: Electorate(POLITY, 1, (roll(1, 2, 3, 4, 5),)),
         members=lambda: [Node(name, "alive", True) for name in alive.split()],
     )

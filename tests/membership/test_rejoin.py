@@ -69,7 +69,7 @@ class Serf:
         if self.refuses:
             raise SerfRequestError("No installed keys could decrypt the message")
 
-    def query(self, name, payload, timeout_s):
+    def query(self, name, payload, filter_nodes, timeout_s):
         self.asked.append(payload)
         answer = Departures(str(self.folder), "polity", "n2").answer(payload)
         return nullcontext([Response("n5", NO), Response("n2", answer)])

@@ -268,10 +268,11 @@ class SimNet:
         """The nodes that have a voter."""
         return [node for node, place in self._nodes.items() if place.ledger is not None]
 
-    def broadcast(self, caller: Caller, way: Way, number: int, data: bytes) -> None:
-        """Send a message by Serf to every node that has a voter."""
+    def broadcast(self, caller: Caller, way: Way, number: int, data: bytes, only=()) -> None:
+        """Send a message by Serf to every node that has a voter, or `only` to some of them."""
         for node in self.voters():
-            self.post(way, caller, number, caller.home, node, data)
+            if not only or node in only:
+                self.post(way, caller, number, caller.home, node, data)
 
     def post(
         self,

@@ -75,9 +75,9 @@ class SimPort:
         else:
             self.link.inbox.append((parcel.number, parcel.source, parcel.data))
 
-    def ask(self, message: Query, *, again: bool) -> None:
+    def ask(self, message: Query, *, again: bool, only=()) -> None:
         self._net.broadcast(
-            self._caller, Way.ASK, self._asked, codec.encode(message, most=self.message_bytes)
+            self._caller, Way.ASK, self._asked, codec.encode(message, most=self.message_bytes), only
         )
         self._asked += 1
 

@@ -52,7 +52,8 @@ def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
     net.run(1.0)
     assert "ask by Serf at n1: answer" in log.lines
     assert "ask directly at n1: answer" not in log.lines
-    assert {"ask directly at n0: answer", "ask by Serf at n0: answer"} <= {*log.lines}, "twice"
+    assert "ask directly at n0: answer" in log.lines
+    assert ("ask by Serf at n0: answer" in log.lines) != hook, "a quorum that has answered gets no query"
 
 
 def test_an_operation_goes_on_by_serf_when_its_agent_ends():

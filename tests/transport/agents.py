@@ -5,6 +5,7 @@ import socket
 import ssl
 import threading
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
@@ -33,6 +34,10 @@ class FakeSerf:
         self.address = "127.0.0.1"
         self.bound = ""
 
+    def publish(self, node, endpoint):
+        if endpoint is not None:
+            self.tags_of[node][TAG] = str(endpoint)
+
     def connect(self, node):
         class Client:
             def members(_):
@@ -40,9 +45,6 @@ class FakeSerf:
                     Member(name, self.address, 7946, dict(tags), "alive", 0, 0, 0, 0, 0, 0)
                     for name, tags in self.tags_of.items()
                 ]
-
-            def tags(_, tags, delete=()):
-                self.tags_of[node].update(tags)
 
             def event(_, name, payload):
                 self.events.append((node, name, payload))
@@ -80,6 +82,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), len
             open_voter=lambda node=node: Voter(node),
             connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
+            publish=partial(serf.publish, node),
             enrolled=tuple,
             find_bound=lambda port: serf.bound,
             lender=lender,

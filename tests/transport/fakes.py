@@ -57,6 +57,7 @@ class Serf(Silent):
         self.asked = []
         self.answers = []
         self.announced = []
+        self.filters = []
 
     def members(self):
         return self.last_members
@@ -64,9 +65,10 @@ class Serf(Silent):
     def has_room(self):
         return True
 
-    def ask(self, message, *, again):
+    def ask(self, message, *, again, only=()):
         codec.encode(message)  # fails if it is too long
         self.asked.append((message, again))
+        self.filters.append(set(only))
 
     def forget(self):
         self.answers.clear()

@@ -129,7 +129,42 @@ def test_a_query_follows_as_soon_as_no_direct_answer_can_come(network, link, ser
     assert network.undecodable == 0
 
 
-def test_a_repeated_message_takes_both_ways_at_once(network, link, serf):
+def hear_all(network):
+    while network.listen(0) is not None:
+        pass
+
+
+def test_a_repeat_that_is_answered_directly_needs_no_query(network, link, serf):
+    network.ask(READ, again=True)
+    network.listen(0)
+    link.answers += [(1, node, codec.encode(answer(node))) for node in ("n1", "n2", "n3")]
+    hear_all(network)
+    assert serf.asked == []
+
+
+@pytest.mark.parametrize(
+    ("answering", "absent", "filters"),
+    [("n1 n2", "", [{"n3"}]), ("n1 n2", "n3", []), ("n1", "n2 n3", [set()])],
+    ids=["only the missing voter", "not a stopped agent", "all nodes without a quorum"],
+)
+def test_the_recipients_of_a_query(network, link, serf, answering, absent, filters):
+    network.ask(READ, again=False)
+    link.answers += [(NOTICE, node, direct.ABSENT) for node in absent.split()]
+    for node in ("n1", "n2", "n3"):
+        link.answers.append((1, node, codec.encode(answer(node)) if node in answering else None))
+    hear_all(network)
+    assert serf.filters == filters
+
+
+def test_a_repeat_includes_listed_voters_without_the_tag(network, link, serf):
+    serf.last_members += (Node("n4", "alive", False), Node("n5", "alive", False))
+    network.known_voters = lambda: {"n1", "n4"}
+    network.ask(READ, again=True)
+    assert link.asked == [(READ, ["n1", "n2", "n3", "n4"])]
+
+
+def test_a_repeat_takes_both_ways_at_once_if_serf_shows_no_quorum(network, link, serf):
+    network.is_quorum = lambda nodes: False
     network.ask(READ, again=True)
     network.listen(0)
     assert (link.asked, serf.asked) == ([(READ, [])], [(READ, True)])

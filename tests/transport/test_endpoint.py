@@ -1,11 +1,9 @@
 """The tag with an agent's endpoint, and the address of its unix socket."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from polity_cli.transport.direct import AgentLink
-from polity_cli.transport.endpoint import Endpoint, withdraw
+from polity_cli.transport.endpoint import Endpoint
 from tests.transport.agents import FakeSerf, agents, answers
 
 
@@ -28,18 +26,3 @@ def test_an_endpoint_that_cannot_be_read_is_none():
 def test_a_host_comes_last_in_the_tag_and_may_have_colons(host):
     assert Endpoint.of(f"7374:token:print:{host}") == Endpoint(7374, "token", "print", host)
     assert str(Endpoint(7374, "token", "print", host)) == f"7374:token:print:{host}"
-
-
-def test_only_a_node_that_has_the_tag_of_this_namespace_changes_its_tags():
-    """Serf gossips each change of tags to all nodes."""
-    deleted = []
-    members = [
-        SimpleNamespace(name="n1", tags={"polity-direct": "1:a:b"}),
-        SimpleNamespace(name="n2", tags={}),
-    ]
-    serf = SimpleNamespace(members=lambda: members, tags=lambda delete: deleted.extend(delete))
-    withdraw(serf, "polity", "n2")
-    withdraw(serf, "other", "n1")
-    assert deleted == []
-    withdraw(serf, "polity", "n1")
-    assert deleted == ["polity-direct"]

@@ -95,6 +95,23 @@ def test_a_client_that_does_not_vote_leaves_an_agent_without_scripts_at_once():
     assert not agent.asked
 
 
+@pytest.mark.parametrize("votes", [True, False])
+def test_no_probe_reaches_the_handlers_of_a_node_without_polity_traffic(votes):
+    agent = Agent()
+    agent._scripts = {"*:": "update-load-balancer"}
+    assert received([agent], stop_after=0, votes=votes) == []
+    assert agent.is_closed
+    assert not agent.asked
+
+
+def test_probes_do_not_pile_up_behind_a_handler_that_is_not_a_hook(now):
+    agent = Agent()
+    disconnect = SafeDisconnect(agent, "polity", "n1", repeats=False)
+    for now[0] in (100.0, 101.5, 103.0):
+        assert not disconnect.is_safe(None)
+    assert len(agent.asked) == 1
+
+
 def test_a_hanging_agent_is_left_at_once():
     agent = Agent([query(b"1")])
     agent.hangs = True

@@ -1,18 +1,12 @@
-"""Finds the other agents among Serf's members, and publishes this agent's endpoint in a tag.
-
-Serf drops the tag when it restarts or reloads its configuration, so every poll checks the tag.
-"""
+"""Finds the other agents among Serf's members."""
 
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.errors import SerfError, SerfRequestError
+from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, set_tag
-from polity_cli.system.log import logger, occurrence
-from polity_cli.transport.endpoint import Endpoint, Peer, tag_name
+from polity_cli.transport.endpoint import Endpoint, Peer, events_tag, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.transport.spares import auto_tag
 
@@ -38,6 +32,15 @@ class ClusterView(NamedTuple):
     """The agents that are not on the voter list, and are spares or lack the voter tag. Includes this one."""
     bound: str = ""
     """The address that this node's Serf binds; empty if unknown."""
+    alive: frozenset[str] = frozenset()
+    down: frozenset[str] = frozenset()
+    """The members that are not alive."""
+    retired: frozenset[str] = frozenset()
+    """The replaceable nodes that have left. Their addresses may belong to other machines by now."""
+    unlisted: frozenset[str] = frozenset()
+    """The `unlinked` nodes that are not on the voter list, such as a new one whose agent is starting."""
+    wants_events: bool = False
+    """Whether a live node has the tag that asks for announcements as Serf events."""
 
 
 class Directory:
@@ -61,7 +64,6 @@ class Directory:
         self._namespace = namespace
         self._node = node
         self._serf: SerfClient | None = None
-        self._refusals = 0
         self._enrolled = enrolled
 
     def close(self) -> None:
@@ -69,8 +71,8 @@ class Directory:
             self._serf.close()
         self._serf = self._bound = None
 
-    def poll(self, own: Endpoint | None, outdated: Collection[Endpoint] = ()) -> ClusterView | None:
-        """Find the other agents, and publish `own` in this node's tag if it is missing there.
+    def poll(self, outdated: Collection[Endpoint] = ()) -> ClusterView | None:
+        """Find the other agents.
 
         An agent with an `outdated` endpoint counts only while its node is alive. Returns None if this node is
         not among Serf's members.
@@ -80,8 +82,6 @@ class Directory:
         if me is None:
             return None
         tag = tag_name(self._namespace)
-        if own is not None and me.tags.get(tag) != str(own):
-            self._set_tag(tag, str(own), me.tags)
         tagged = {member.name for member in members if member.tags.get(self._namespace) == VOTER_TAG}
         peers = {}
         unlinked = set()
@@ -98,7 +98,20 @@ class Directory:
             self._bound = self._find_bound(me.port)
         labels = {member.name: member.tags.get(auto_tag(self._namespace), "") for member in members}
         non_voters = self._non_voters({me.name, *peers}, tagged, labels)
-        return ClusterView(me.addr, peers, frozenset(unlinked), non_voters, self._bound)
+        alive = {member.name: member for member in members if member.status == MemberStatus.ALIVE}
+        left = {member.name for member in members if member.status == MemberStatus.LEFT}
+        return ClusterView(
+            me.addr,
+            peers,
+            frozenset(unlinked),
+            non_voters,
+            self._bound,
+            alive=frozenset(alive),
+            down=frozenset(labels.keys() - alive.keys()),
+            retired=frozenset(node for node in left if labels[node]),
+            unlisted=frozenset(unlinked and unlinked.difference(self._enrolled() or unlinked)),
+            wants_events=any(events_tag(self._namespace) in member.tags for member in alive.values()),
+        )
 
     def _non_voters(self, agents: set[str], tagged: set[str], labels: Mapping[str, str]) -> frozenset[str]:
         """Return the agents that do not vote. `labels` has each node's `Node.auto`.
@@ -126,30 +139,6 @@ class Directory:
     def announce(self, message: bytes) -> None:
         """Send a user event, which also reaches hooks, watchers and nodes without a voter."""
         self._call(lambda serf: serf.event(self._namespace, message))
-
-    def _set_tag(self, name: str, value: str, present: Mapping[str, str]) -> None:
-        if excess := excess_bytes({**present, name: value}):
-            reason = f"the tags would exceed {MAX_TAG_BYTES} bytes; shorten the others by {excess} bytes"
-            may_be_saved = not self._refusals or name in present  # by an earlier agent
-        else:
-            try:
-                self._call(lambda serf: set_tag(serf, name, value))
-                return
-            except SerfRequestError as error:
-                reason = str(error)
-                may_be_saved = "exceeds limit" in reason  # another client has just added a tag
-        self._refusals += 1
-        logger.warning(
-            "other nodes cannot connect directly to this `polity agent`, because Serf rejected the tag %s: "
-            "%s",
-            name,
-            reason,
-            extra=occurrence(self._refusals),
-        )
-        if may_be_saved:
-            # Serf would not start with the refused tag in its `tags_file`. Any change rewrites that file.
-            with suppress(SerfRequestError):
-                self._call(lambda serf: serf.tags(delete=[name]))
 
     def _call(self, request: Callable[[SerfClient], T]) -> T:
         self._serf = serf = self._serf or self._connect()

@@ -1,7 +1,6 @@
-"""Rate-limits the announcements that are sent through Serf's gossip.
+"""Rate-limits announcements that reach many nodes, through Serf's gossip or directly.
 
-Directly connected agents receive every announcement. Gossip is for hooks, watchers and nodes without a direct
-connection. They read the role themselves when notified, so only the latest announcement for each role is
+The recipients read the role themselves when notified, so only the latest announcement for each role is
 needed.
 """
 
@@ -11,6 +10,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.messages import Announce
+from polity_cli.transport.announcements import Announcement
 
 _BURST = 10
 """After a quiet time, this many announcements are gossiped at once."""
@@ -28,7 +28,7 @@ class _Unsent(NamedTuple):
 
 
 class Gossip:
-    """`send` sends a user event. `agents` returns how many agents share the cluster's rate."""
+    """`send` sends one announcement. `agents` returns how many agents share the cluster's rate."""
 
     def __init__(self, send: Callable[[bytes], Awaitable[object]], agents: Callable[[], int]) -> None:
         self._send = send
@@ -36,10 +36,11 @@ class Gossip:
         self._unsent: dict[str, _Unsent] = {}
         self._has_unsent = asyncio.Event()
 
-    def add(self, news: Announce, message: bytes) -> None:
+    def add(self, news: Announcement, message: bytes) -> None:
         """Queue `message`, the bytes of `news`, in place of an older announcement of the role."""
-        earlier = self._unsent.get(news.role, _Unsent(message, news.tenure.term, 0))
-        latest = earlier if earlier.term > news.tenure.term else _Unsent(message, news.tenure.term, 0)
+        term = news.tenure.term if isinstance(news, Announce) else news.epoch
+        earlier = self._unsent.get(news.role, _Unsent(message, term, 0))
+        latest = earlier if earlier.term > term else _Unsent(message, term, 0)
         self._unsent[news.role] = latest._replace(changes=earlier.changes + 1)
         if len(self._unsent) > _MAX_ROLES:
             del self._unsent[next(iter(self._unsent))]  # its readers find the change when they next poll

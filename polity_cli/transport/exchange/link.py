@@ -4,6 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from contextlib import closing
+from math import inf
 from time import monotonic
 
 from polity_cli.system.log import logger
@@ -48,6 +49,14 @@ class Link:
         self._path = Path()
         self.has_failed = False
         """Whether the last attempt to connect has failed."""
+        self.was_connected = False
+        self.may_connect = True
+        self.refused_since_s = inf
+        """Since when the peer's machine has been closing or refusing connections, as opposed to silence."""
+
+    @property
+    def is_connected(self) -> bool:
+        return self._connection is not None
 
     @property
     def is_responsive(self) -> bool:
@@ -89,7 +98,7 @@ class Link:
 
     def open(self) -> None:
         """Start to connect, unless there is a connection, or an attempt has just failed."""
-        if self._task is None and monotonic() >= self._retry_at_s:
+        if self._task is None and self.may_connect and monotonic() >= self._retry_at_s:
             self._task = self._tasks.create_task(self._run())
 
     def close(self) -> None:
@@ -134,10 +143,15 @@ class Link:
 
     async def _run(self) -> None:
         with contain_errors(*PEER_ERRORS):
-            self._connection = await connect_to_peer(*self.peer, self._context, self._path.watch)
-            self.has_failed = False
-            with closing(self._connection):
-                await self._converse(self._connection)
+            try:
+                self._connection = await connect_to_peer(*self.peer, self._context, self._path.watch)
+                self.has_failed = False
+                self.was_connected = True
+                self.refused_since_s = inf
+                with closing(self._connection):
+                    await self._converse(self._connection)
+            except (ConnectionError, EOFError):
+                self.refused_since_s = min(self.refused_since_s, monotonic())
         logger.debug("no connection to the agent at %s; %d answers are lost", self.peer.host, self.unanswered)
         self._reset()  # not reached after `close`, which has done this already
 

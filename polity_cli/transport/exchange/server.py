@@ -25,30 +25,32 @@ from typing import Any, Protocol, TypeVar
 
 import msgpack
 
-from polity_cli.consensus.messages import Announce, Beat
+from polity_cli.consensus.messages import AskEnd, Beat, Fetch, Stand
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
-from polity_cli.system.loop import EventLoop, Worker, contain_errors
+from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
 from polity_cli.system.shortage import shortage
-from polity_cli.transport.direct import NOTICE, is_served
+from polity_cli.transport.announcements import decode_news, is_epoch_notice
+from polity_cli.transport.direct import ABSENT, NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
 from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_question
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.desk import TopicDispatcher
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
-from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.listener import listen_locally, listen_shared
 from polity_cli.transport.exchange.local_port import LocalPort
 from polity_cli.transport.exchange.peer_port import PeerPort
+from polity_cli.transport.exchange.reachability import Reachability, probe_node
 from polity_cli.transport.exchange.silence import Notices, ReplyTimer, WaitingProcess
 from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.questions import QUESTION, Body, Topic, decode, encode
-from polity_cli.wire.codec import decode_message, is_about_many, is_announcement, is_kind
+from polity_cli.wire.codec import is_about_many, is_announcement, is_kind
 from polity_cli.wire.fields import pack
 from polity_cli.wire.report import TELL
 
@@ -57,7 +59,7 @@ _Tell = Callable[[Body, Callable[[Body], object]], None]
 _Forward = Callable[[str, bytes | None], None]
 
 _POLL_EVERY_S = 5.0
-"""Serf's events start a poll at once, so this only bounds the harm of a missed event."""
+"""A change of Serf's members starts a poll at once, so this only bounds the harm of a missed one."""
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
 _OLD_TOKEN_S = 5.0
@@ -68,8 +70,10 @@ _TO_NON_VOTER_IDLE_S = 2.0
 """A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
 _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
-_FEW_NON_VOTERS = 16
-"""Up to this many non-voters get a voter's announcements directly, and so a gossip tick sooner."""
+_POLL_TIMEOUT_S = 0.25
+"""How long a message may wait for a poll. That takes milliseconds, unless Serf hangs."""
+_LOOK_AGAIN_S = 1.0
+"""Messages to unreachable nodes trigger a poll at most this often."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _BEAT_LINK_IDLE_S = 60.0
@@ -95,7 +99,8 @@ class Exchange:
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_beat` may block. `lender` handles the calls of `../lending.py`.
-    `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`.
+    `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`. `publish` gets the
+    endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
     """
 
     def __init__(
@@ -107,6 +112,7 @@ class Exchange:
         open_voter: Callable[[], BatchVoter],
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
+        publish: Callable[[Endpoint | None], None] = lambda endpoint: None,
         enrolled: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
@@ -118,6 +124,7 @@ class Exchange:
         self._listen_to_run = listen_to_run
         self._answer_beat = answer_beat
         self._lender = lender
+        self._publish = publish
         self._files_worker = Worker("exchange-run-files")
         self._ends_worker = Worker("exchange-ends")
         self._on_announcement = on_announcement
@@ -147,7 +154,9 @@ class Exchange:
         self._own_silence = ReplyTimer()
         self._notices = Notices(self._why_overdue)
         self._notices_aside = Notices(self._fault_aside)
-        self._gossip = Gossip(self._send_event, lambda: 1 + len(self._links))
+        self._looked_for_s: dict[str, float] = {}
+        self._polled = asyncio.Event()
+        """Set, and then replaced, after each poll."""
         self._poll_now = asyncio.Event()
         self._key_removed = asyncio.Event()
         self._is_removal_certain = False
@@ -155,6 +164,8 @@ class Exchange:
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
         self._desk = TopicDispatcher(topics or {}, self._tasks)
+        self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
+        self._router = AnnouncementRouter(node, self._links, self._reachability, self._send_event)
         self._loop = EventLoop()
 
     def stop(self) -> None:
@@ -169,6 +180,10 @@ class Exchange:
     def poll_soon(self) -> None:
         """Read Serf's members again, because they have changed. May be called from any thread."""
         self._loop.call(self._poll_now.set)
+
+    def want_events(self) -> None:
+        """Also send announcements as Serf events for a while. May be called from any thread."""
+        self._loop.call(self._router.want_events)
 
     def move_port(self, listen_on: tuple[str, int]) -> None:
         """Listen at another host and port. May be called from any thread."""
@@ -189,6 +204,7 @@ class Exchange:
         try:
             self._loop.run(self._serve())
         except (OSError, Unfit) as error:
+            self._publish(None)
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
             logger.warning(
                 "direct connections to other voters are unavailable, so messages are sent through Serf: %s%s",
@@ -198,6 +214,7 @@ class Exchange:
         except Exception as error:
             if shortage(error):
                 raise
+            self._publish(None)
             logger.exception(
                 "direct connections failed because of a bug; messages are sent through Serf until `polity "
                 "agent` is restarted"
@@ -206,6 +223,7 @@ class Exchange:
             self._voter.stop()
             self._bulk_voter.stop()
             self._desk.stop()
+            self._reachability.stop()
             self._files_worker.stop()
             self._ends_worker.stop()
             self._serf_worker.stop(then=self._directory.close)
@@ -220,7 +238,8 @@ class Exchange:
             async with self._tasks:
                 self._tasks.create_task(self._replace_tokens(port, local, shared, token))
                 self._tasks.create_task(self._follow_cluster(port))
-                self._tasks.create_task(self._gossip.run())
+                self._tasks.create_task(self._router.run())
+                await wait_for_event(self._polled, _POLL_TIMEOUT_S)  # or the first messages would use Serf
                 await local.accept(listener)
 
     async def _replace_tokens(
@@ -248,7 +267,7 @@ class Exchange:
             outdated = {link.peer.endpoint: monotonic() for link in self._links.values() if is_certain}
             grace = Deadline(_OLD_TOKEN_S)
             while grace.left_s():
-                self._poll_now.set()  # Serf holds the events about the others' new tokens back for seconds
+                self._poll_now.set()  # the other agents are replacing their tokens too
                 await asyncio.sleep(2 * _POLL_PAUSE_S)
             port.revoke(old_token)
             old_serving.cancel()
@@ -261,16 +280,16 @@ class Exchange:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
         while True:
             self._poll_now.clear()
-            view = await _result_of(
-                self._serf_worker, self._directory.poll, port.endpoint, set(self._outdated)
-            )
+            view = await _result_of(self._serf_worker, self._directory.poll, set(self._outdated))
             if view is not None:
                 self._update_links(view)
                 port.move(self._listen_on)
-                if await port.follow(view.address, view.bound):
-                    continue  # the next poll publishes the endpoint
+                await port.follow(view.address, view.bound)
+                self._publish(port.endpoint)
+            self._polled.set()
+            self._polled = asyncio.Event()
             # A poll reads all members, so a non-voter among many polls less often, at a constant cost.
-            many = len(self._non_voters) / _FEW_NON_VOTERS if self._node in self._non_voters else 1
+            many = len(self._non_voters) / FEW_NON_VOTERS if self._node in self._non_voters else 1
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_EVERY_S * max(1, many)):
                     await asyncio.sleep(_POLL_PAUSE_S)
@@ -296,6 +315,12 @@ class Exchange:
         self._update_beat_links()
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
+        self._reachability.update(view)
+        self._looked_for_s = {
+            node: at_s for node, at_s in self._looked_for_s.items() if monotonic() < at_s + _LOOK_AGAIN_S
+        }
+        for node, link in self._links.items():
+            link.may_connect = node not in view.retired
         if self._node not in view.non_voters:
             for link in self._voter_links().values():
                 link.open()  # so that no message waits for a handshake
@@ -341,6 +366,8 @@ class Exchange:
         """Send the messages of a local process to the voters, and forward their answers to the process."""
 
         def forward(number: int, node: str, answer: bytes | None) -> None:
+            if node and answer is None and self._reachability.is_absent(node):
+                connection.send(NOTICE, pack([node, ABSENT]))
             connection.send(number, pack([node, answer]))
 
         def reply_to_run(number: int, answer: Body) -> None:
@@ -367,11 +394,11 @@ class Exchange:
                         tell(body, partial(reply_to_run, number))
                     else:
                         self._ask_aside(process, nodes, message, partial(forward, number))
-                elif nodes:
+                elif nodes and not (self._node in nodes and is_kind(message, Stand)):
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
                     on_done = partial(forward, NOTICE, "", pack([number]))
-                    self._ask_all(process, message, partial(forward, number), on_done)
+                    self._ask_all(process, nodes, message, partial(forward, number), on_done)
 
     async def _answer_call(self, request: list[Any]) -> FileIO | None:
         if (
@@ -387,31 +414,31 @@ class Exchange:
         return None
 
     def _announce(self, message: bytes) -> None:
-        """Send an announcement to the voters' agents, and have it gossiped to the other nodes."""
-        news = decode_message(message)
-        if isinstance(news, Announce):
-            tells_all = self._node not in self._non_voters and len(self._non_voters) <= _FEW_NON_VOTERS
-            links = self._links if tells_all else self._voter_links()
-            for link in links.values():
-                link.ask(message, lambda answer: None)
+        """Deliver the announcement of a local process to this node and to all others."""
+        if news := decode_news(message):
+            self._router.announce(news, message)
             self._answer(message, lambda answer: None)
-            self._gossip.add(news, message)
 
     async def _send_event(self, message: bytes) -> None:
         await _result_of(self._serf_worker, self._directory.announce, message)
 
     def _ask_all(
-        self, process: WaitingProcess, message: bytes, forward: _Forward, on_done: Callable[[], None]
+        self,
+        process: WaitingProcess,
+        nodes: list[str],
+        message: bytes,
+        forward: _Forward,
+        on_done: Callable[[], None],
     ) -> None:
-        """Send a message to all voters that this agent knows, and call `on_done` after the last answer.
+        """Send a message to `nodes`, or else to all known voters, and call `on_done` after the last answer.
 
         If no majority can be reached directly, this node's voter is asked only after another voter has
         answered. The other voters then get the message by Serf, which is slower. Without this delay, every
         candidate would get its own vote first, and the vote would split; see `SerfNetwork.ask`.
         """
-        links = self._voter_links()
-        others = [*links, *self._unlinked]
-        is_own_deferred = 2 * sum(link.is_responsive for link in links.values()) < len(others)
+        others = [node for node in nodes or (*self._voter_links(), *self._unlinked) if node != self._node]
+        links = [self._links[node] for node in others if node in self._links]
+        is_own_deferred = 2 * sum(link.is_responsive for link in links) < len(others)
         # A deferred voter may never be asked, so the process must not wait for its answer.
         silent = set(others) if is_own_deferred else {self._node, *others}
 
@@ -446,7 +473,7 @@ class Exchange:
             link = self._beat_links.get(node)
             if node == self._node:
                 self._answer(message, partial(forward, node))
-            elif link is None:
+            elif link is None or not (self._links[node].may_connect or self._links[node].is_connected):
                 forward(node, None)
             elif link.is_clogged:
                 forward(node, b"")
@@ -462,15 +489,37 @@ class Exchange:
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
         for node in nodes:
-            if node != self._node and (node not in self._links or not self._links[node].is_responsive):
-                self._poll_now.set()  # its agent may have restarted, with a new token
-            self._ask(process, node, message, forward)
+            if not self._may_have_new_tag(node):
+                self._ask(process, node, message, forward)
+                continue
+            self._looked_for_s[node] = monotonic()
+            self._poll_now.set()
+            if is_kind(message, AskEnd) or is_kind(message, Fetch):
+                self._tasks.create_task(self._ask_after_poll(process, node, message, forward))
+            else:
+                self._ask(process, node, message, forward)
+
+    def _may_have_new_tag(self, node: str) -> bool:
+        """Return whether a poll may find that the agent on an unreachable node has started."""
+        if node == self._node or monotonic() < self._looked_for_s.get(node, -inf) + _LOOK_AGAIN_S:
+            return False
+        return node not in self._links or not self._links[node].is_responsive
+
+    async def _ask_after_poll(
+        self, process: WaitingProcess, node: str, message: bytes, forward: _Forward
+    ) -> None:
+        """Send a message to a node whose new tag the process may have seen before this agent."""
+        if node not in self._links or self._links[node].has_failed:
+            await wait_for_event(self._polled, _POLL_TIMEOUT_S)
+        self._ask(process, node, message, forward)
 
     def _ask(self, process: WaitingProcess, node: str, message: bytes, forward: _Forward) -> None:
         """Send a message to one voter. Forwarding None makes the process fall back to Serf at once."""
 
         def on_answer(answer: bytes | None) -> None:
             self._notices.settle(process, node)
+            if answer is None and is_kind(message, Fetch):
+                self._reachability.investigate(node)  # so that later roll calls can skip a stopped agent
             forward(node, answer)
 
         self._notices.expect(process, node)
@@ -493,16 +542,24 @@ class Exchange:
         """
         if message.startswith(QUESTION):
             self._desk.answer(message, reply)
+        elif message.startswith(RELAY):
+            self._router.relay(message.removeprefix(RELAY))
+            reply(DELIVERED)
         elif message.startswith(ASK_STATUS):
             self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
         elif is_kind(message, Beat):
             reply(self._answer_beat(message))
         elif is_about_many(message):
             self._bulk_voter.ask(message, reply)
+        elif is_announcement(message):
+            self._voter.ask(message, lambda answer: reply(DELIVERED))
+            self._subscribers.announce(message)
+            self._on_announcement(message)
+        elif is_epoch_notice(message):
+            reply(DELIVERED)
+            self._on_announcement(message)
         else:
             self._voter.ask(message, reply)
-            if is_announcement(message):
-                self._on_announcement(message)
 
     async def _answer_status(self, node: bytes, reply: Callable[[bytes], object]) -> None:
         answer = None

@@ -1,11 +1,11 @@
-"""What an agent reads from the members of Serf, and its own tag among them."""
+"""What an agent reads from the members of Serf."""
 
 import pytest
 
-from polity_cli.errors import SerfRequestError, SerfUnreachable
+from polity_cli.errors import SerfUnreachable
 from polity_cli.serf.types import Member
 from polity_cli.transport.endpoint import Endpoint, tag_name
-from polity_cli.transport.exchange.directory import ClusterView, Directory
+from polity_cli.transport.exchange.directory import Directory
 
 TAG = tag_name("polity")
 OWN, OTHER = Endpoint(7374, "token", "print"), Endpoint(7400, "token2", "print2")
@@ -14,9 +14,6 @@ OWN, OTHER = Endpoint(7374, "token", "print"), Endpoint(7400, "token2", "print2"
 class Serf:
     def __init__(self, *members):
         self.members_now = members
-        self.set = []
-        self.deleted = []
-        self.refusal = None
         self.connected = 0
 
     def connect(self):
@@ -31,12 +28,6 @@ class Serf:
             raise self.members_now
         return self.members_now
 
-    def tags(self, tags=None, delete=()):
-        self.deleted += delete
-        if self.refusal is not None:
-            raise self.refusal
-        self.set.append(tags)
-
 
 def member(name, *, status="alive", endpoint=None, votes=True):
     tags = {"polity": "voter"} if votes else {}
@@ -45,8 +36,8 @@ def member(name, *, status="alive", endpoint=None, votes=True):
     return Member(name, f"10.0.0.{name[1:]}", 7946, tags, status, 0, 0, 0, 0, 0, 0)
 
 
-def poll(serf, own=OWN):
-    return Directory(serf.connect, "polity", "n1").poll(own)
+def poll(serf):
+    return Directory(serf.connect, "polity", "n1").poll()
 
 
 def test_other_agents_are_found():
@@ -65,52 +56,19 @@ def test_other_agents_are_found():
         "n3": ("10.1.0.3", OTHER._replace(host="10.1.0.3")),
         "n6": ("10.0.0.6", OTHER),
     }
-    assert poll(serf) == ClusterView("10.0.0.1", peers, frozenset({"n4"}), frozenset())
-    assert serf.set == []
-
-
-@pytest.mark.parametrize("tag", [None, OTHER], ids=["none", "an old one"])
-def test_the_own_tag_is_set_where_serf_has_another(tag):
-    serf = Serf(member("n1", endpoint=tag))
-    poll(serf)
-    assert serf.set == [{TAG: str(OWN)}]
+    assert poll(serf)[:4] == ("10.0.0.1", peers, {"n4"}, set())
+    assert poll(serf).down == {"n6", "n7", "n8"}
 
 
 def test_without_its_own_member_there_is_nothing_to_see():
     assert poll(Serf(member("n2", endpoint=OTHER))) is None
 
 
-def test_a_refused_tag_is_logged_sparingly_and_does_not_hide_the_others(caplog):
-    serf = Serf(member("n1"), member("n2", endpoint=OTHER))
-    serf.refusal = SerfRequestError("Encoded length of tags exceeds limit of 512 bytes")
-    directory = Directory(serf.connect, "polity", "n1")
-    for _ in range(3):
-        assert directory.poll(OWN).peers == {"n2": ("10.0.0.2", OTHER)}
-    assert len(caplog.records) == 2, "the 1st and the 2nd time, not the 3rd"
-    assert "exceeds limit of 512 bytes" in caplog.text
-    assert TAG in serf.deleted, "Serf has saved the refused tag in its tags_file"
-
-
-def test_a_tag_that_spreads_slowly_is_not_refused(caplog):
-    serf = Serf(member("n1"))
-    serf.refusal = SerfRequestError("timeout waiting for update broadcast")
-    poll(serf)
-    assert not caplog.records
-
-
-def test_a_tag_that_does_not_fit_never_reaches_serf(caplog):
-    me = member("n1")
-    serf = Serf(me._replace(tags={"many": "x" * 490}))
-    poll(serf)
-    assert not any(serf.set)
-    assert "shorten the others by 19 bytes" in caplog.text
-
-
 @pytest.mark.parametrize(("enrolled", "non_voters"), [({"n1", "n2"}, {"n3"}), (None, {"n2", "n3"})])
 def test_an_agent_without_the_tag_is_a_non_voter_unless_it_is_enrolled(enrolled, non_voters):
     untagged = [member(name, endpoint=OTHER, votes=False) for name in ("n2", "n3")]
     serf = Serf(member("n1", endpoint=OWN), *untagged)
-    assert Directory(serf.connect, "polity", "n1", lambda: enrolled).poll(OWN).non_voters == non_voters
+    assert Directory(serf.connect, "polity", "n1", lambda: enrolled).poll().non_voters == non_voters
 
 
 def test_the_directory_reconnects_after_an_error():
@@ -119,8 +77,8 @@ def test_the_directory_reconnects_after_an_error():
     directory = Directory(serf.connect, "polity", "n1")
     for _ in range(2):
         with pytest.raises(SerfUnreachable):
-            directory.poll(OWN)
+            directory.poll()
     serf.members_now = (member("n1", endpoint=OWN),)
     for _ in range(2):
-        assert directory.poll(OWN).address == "10.0.0.1"
+        assert directory.poll().address == "10.0.0.1"
     assert serf.connected == 3

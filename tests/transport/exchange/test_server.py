@@ -130,28 +130,6 @@ def test_only_voters_stay_connected(fast, tmp_path, monkeypatch):
         assert voter._links["n2"].is_responsive
 
 
-@pytest.mark.parametrize(
-    ("votes", "count", "is_direct"), [(True, 1, True), (True, 17, False), (False, 1, False)]
-)
-def test_only_a_voter_announces_directly_to_a_few_non_voters(
-    fast, tmp_path, monkeypatch, votes, count, is_direct
-):
-    heard = []
-    monkeypatch.setattr(
-        Voter, "answer", lambda voter, message, _: heard.append((voter.node, message)) or b"!"
-    )
-    serf = FakeSerf("n1")
-    serf.tags_of["n1"] = {"polity": "voter"} if votes else {}
-    serf.tags_of |= {"n2": {}} | {f"m{i}": {TAG: "1:token:print"} for i in range(1, count)}
-    with agents(serf, tmp_path, "n1", "n2"):
-        link = AgentLink(str(tmp_path / "n1" / "socket"))
-        wait_for(lambda: answers(link, 1, link.ask(b"first", ["n2"]))["n2"], 20, "the link to n2")
-        link.ask(NEWS, None)
-        wait_for(lambda: serf.events, 20, "the gossip")
-        answers(link, 1, link.ask(b"last", ["n2"]))
-    assert (("n2", NEWS) in heard) == is_direct
-
-
 def test_a_voter_has_time_for_its_handshake(fast, tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.silence.HUNG_S", 0.6)
     with socket.create_server(("127.0.0.1", 0)) as busy:
@@ -276,14 +254,6 @@ def test_the_status_of_a_node_is_newer_than_the_last_poll(tmp_path):
         serf.tags_of["n3"] = {}
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         assert answers(link, 1, link.ask(ASK_STATUS + b"n3", ["n1"])) == {"n1": b"alive at 127.0.0.1"}
-
-
-def test_an_announcement_becomes_a_user_event(fast, tmp_path):
-    serf = FakeSerf("n1")
-    with agents(serf, tmp_path, "n1"):
-        AgentLink(str(tmp_path / "n1" / "socket")).ask(NEWS, None)
-        wait_for(lambda: serf.events, 20, "the event")
-    assert serf.events == [("n1", "polity", NEWS)]
 
 
 @pytest.mark.slow

@@ -1,0 +1,47 @@
+"""Defines the messages that every node should receive, and how a node without an agent asks for them.
+
+Agents pass announcements to each other directly (`exchange/announcements.py`). They cannot see a watcher on
+a node without an agent, but they do see the Serf queries with which it polls. After such a query, they also
+send their announcements as Serf events for a while. This works for watchers of every version.
+"""
+
+from contextlib import suppress
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.rollback import SERIAL_ENTRY_BYTES
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.wire import codec
+
+Announcement = m.Announce | m.Read
+"""A decision about a role, or an `epoch_notice`."""
+
+HAS_AGENT = b"has agent".ljust(SERIAL_ENTRY_BYTES)
+"""A special serial entry for queries whose sender needs no events. Earlier versions ignore it."""
+EVENTS_WANTED_S = 50.0
+"""A watcher polls every 15 seconds by default, so this allows for two lost queries."""
+_NO_ATTEMPT = bytes(ID_BYTES)
+
+
+def epoch_notice(polity: bytes, epoch: int) -> m.Read:
+    """Return the announcement of a new voter list. It has no side effects in any version."""
+    return m.Read(_NO_ATTEMPT, polity, epoch, ELECTORATE)
+
+
+def is_epoch_notice(data: bytes) -> bool:
+    return codec.is_kind(data, m.Read) and codec.with_attempt(data, _NO_ATTEMPT) == data
+
+
+def decode_news(data: bytes) -> Announcement | None:
+    """Return the announcement in `data`, or None if it is anything else."""
+    with suppress(codec.Garbled):
+        message = codec.decode_message(data)
+        if isinstance(message, m.Announce) or (isinstance(message, m.Read) and is_epoch_notice(data)):
+            return message
+    return None
+
+
+def asks_for_events(query: bytes) -> bool:
+    """Return whether a Serf query may be the poll of a watcher that has no agent."""
+    is_poll = any(codec.is_kind(query, kind) for kind in (m.Read, m.ListRegisters, m.ListRoles))
+    return is_poll and HAS_AGENT not in query

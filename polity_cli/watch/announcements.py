@@ -1,0 +1,61 @@
+"""Wakes `polity watch` for the announcements that its node's agent receives over direct connections."""
+
+from contextlib import closing, suppress
+
+from polity_cli.client.connect import Dialer, connect_to_serf
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.errors import SerfError
+from polity_cli.serf.types import UserEvent
+from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.stop import Stop
+from polity_cli.transport.announcements import EVENTS_WANTED_S, epoch_notice
+from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.endpoint import peers_of
+from polity_cli.transport.news import SUBSCRIBE_TO_ALL, announcement_in
+from polity_cli.watch.poller import WakeUp
+from polity_cli.wire import codec
+
+_TICK_S = 1.0
+"""How soon the thread notices a stop."""
+_RETRY_S = 0.25, 4.0
+"""The first and longest reconnect delays. An agent restarts within a second, but some nodes have none."""
+_ASK_EVERY_S = EVENTS_WANTED_S / 3
+
+
+def follow_agent(settings: Settings, node: str, wake_up: WakeUp, poll_every_s: float, stop: Stop) -> None:
+    """Follow the agent until `stop` is set. While there is none, have the other agents send Serf events."""
+    agent = Dialer().agent(settings, node)
+    next_request = Deadline(_ASK_EVERY_S)
+    failures = 0
+    while not stop.is_set():
+        with closing(AgentLink(agent, is_optional=True)) as link:
+            if link.is_open:
+                _follow(link, settings.namespace, node, wake_up, stop)
+                failures = 0
+                next_request = Deadline(_ASK_EVERY_S)
+        do_polls_ask = poll_every_s <= _ASK_EVERY_S and not agent.was_reached
+        if not do_polls_ask and not next_request.left_s():
+            _ask_for_events(settings)
+            next_request = Deadline(_ASK_EVERY_S)
+        failures += 1
+        stop.wait(backoff_s(failures, *_RETRY_S))
+
+
+def _follow(link: AgentLink, namespace: str, node: str, wake_up: WakeUp, stop: Stop) -> None:
+    link.ask(SUBSCRIBE_TO_ALL, [node])
+    while link.is_open and not stop.is_set():
+        reply = link.next()
+        if reply is None:
+            link.wait(_TICK_S)
+        elif message := announcement_in(reply[2] or b""):
+            wake_up.wake_for_event(UserEvent(namespace, 0, message, False), namespace)
+        else:
+            wake_up.wake_for_all()  # the subscription has begun, and earlier changes may have been missed
+
+
+def _ask_for_events(settings: Settings) -> None:
+    with suppress(SerfError), connect_to_serf(settings) as serf:
+        if peers_of(serf, settings.namespace):
+            query = codec.encode(epoch_notice(NO_POLITY, 0))
+            list(serf.query(settings.namespace, query, timeout_s=_TICK_S))
