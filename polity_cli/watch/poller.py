@@ -1,6 +1,6 @@
 """Asks a quorum who holds which role, and puts each change into the outbox.
 
-    Serf event ── wake-up ──► poller asks a quorum ── change ──► outbox ── delivery worker ──► sink
+    announcement ── wake-up ──► poller asks a quorum ── change ──► outbox ── delivery worker ──► sink
 
 Events may be lost, repeated, old or forged. So an event only triggers a query, and only a quorum's answer is
 reported. The poller also queries at regular intervals, so a lost event only causes a delay. If a role has

@@ -46,6 +46,7 @@ Command line options override environment variables, which override the configur
 | `POLITY_STATE_DIR` | `--state-dir` | `state_dir` |
 | `POLITY_NAMESPACE` | `--namespace` | `namespace` |
 | `POLITY_TEND` | | `tend_every_s` |
+| `POLITY_JOIN_WAIT` | | set to 0 if no node has a `member-join` handler, so that agents set tags at once |
 | `POLITY_LOG_LEVEL` | | `log_level`, also for `polity run`, other commands and the hook |
 | `POLITY_HOOK_LOG` | | a file for the hook's log |
 | `POLITY_DEBUG` | | set to 1 to print a traceback after an unexpected failure |
