@@ -14,6 +14,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import failure, report
 from polity_cli.cli.common.interruption import handle_stop_signals, keep_interruptions, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
+from polity_cli.cli.platforms import LINUX_COMMANDS, platform_error
 from polity_cli.cli.typography import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.system.shortage import shortage
@@ -53,7 +54,11 @@ def _run_command() -> int:
     """Run the command that `sys.argv` names, and return its exit code."""
     # The arguments after `--` belong to the command that `run` or `guard` starts.
     args = list(takewhile(lambda arg: arg != "--", sys.argv[1:]))
+    command = _command_in(args)
     try:
+        is_help = not {"-h", "--help", "help"}.isdisjoint(args)
+        if command in LINUX_COMMANDS and not is_help and (unsupported := platform_error(command)):
+            return _report_error(unsupported, args)
         wake_main_thread_on_signals()
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:
@@ -66,10 +71,14 @@ def _run_command() -> int:
         return _report_error(error, args)
 
 
+def _command_in(args: list[str]) -> str | None:
+    return next((arg for arg in args if arg in COMMANDS), None)
+
+
 def _report_error(error: BaseException, args: list[str]) -> int:
     """Print an error that no command handled (bad input, an early Ctrl-C, a bug); return its exit code."""
     as_json = "--json" in args
-    command = next((arg for arg in args if arg in COMMANDS), None)
+    command = _command_in(args)
     code = None
     match error:
         case click.ClickException():
@@ -85,7 +94,8 @@ def _report_error(error: BaseException, args: list[str]) -> int:
         case _:
             if os.environ.get("POLITY_DEBUG"):
                 traceback.print_exception(error)
-            problem = shortage(error) or PolityError(
+            known_cause = shortage(error) or platform_error(command)
+            problem = known_cause or PolityError(
                 f"internal error: {' '.join(f'{type(error).__name__}: {error}'.split())}",
                 hint="this is a bug in polity. Run the command again with POLITY_DEBUG=1, and report the "
                 "output",

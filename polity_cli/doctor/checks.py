@@ -13,8 +13,10 @@ from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_wor
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
+from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
+from polity_cli.doctor.exposure import check_encryption, check_tags_file
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.handlers import check_handlers
 from polity_cli.doctor.holders import check_holders
@@ -121,6 +123,9 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         yield from findings
         if any(finding.level == FAIL for finding in findings):
             return  # no answer reaches this node, so each further check would blame something else
+    if me:
+        yield from check_encryption(settings, serf, me.addr)
+    yield from check_tags_file(settings, config)
     votes = tags.get(settings.namespace) == VOTER_TAG
     yield _check_tag(settings, node, members)
     ledger_findings = list(check_ledger(settings, node, votes))
@@ -139,6 +144,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
                 check_electorate(session, votes, other_voters(settings, node), settings.reconcile.max_voters)
             )
             findings += check_notify(settings, session)
+            findings += check_agent_version(session)
     yield from findings
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):

@@ -1,10 +1,11 @@
-"""Commands inside Serf event handlers, on a node that votes by the hook."""
+"""Commands inside Serf event handlers."""
 
 import re
 
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.transport.endpoint import peers_of
 from tests.cluster.commands import ask, ok
 
 
@@ -35,3 +36,14 @@ def test_a_handler_that_blocks_the_hook_is_shown_a_fix_that_works(cluster, tmp_p
 def test_the_handler_is_not_blamed_if_the_hook_answers(cluster):
     (node,) = cluster(1, voters="hook", env={"SERF_EVENT": "user"}).nodes
     assert "found --expect 1" in ask(node, "elect", "primary").data["hint"]
+
+
+@pytest.mark.slow
+def test_an_election_in_a_handler_names_the_port_of_the_agents_that_do_not_answer(cluster):
+    n1, n2 = cluster(2, voters="agent", env={"SERF_EVENT": "user"}).nodes
+    ok(ask(n1, "found", "--expect", "2"))
+    with n1.serf() as serf:
+        port = wait_for(lambda: peers_of(serf, "polity").get("n2"), 30, "the tag of n2").endpoint.port
+    n2.pause_voter()
+    hint = ask(n1, "elect", "primary", "--timeout", "2").data["hint"]
+    assert hint.count(f"did not answer on n2. Check that it runs there, and open TCP port {port} ") == 1
