@@ -1,7 +1,13 @@
 """Builds the /etc/cron.d entry that replaces a job's units on a machine without systemd."""
 
+import os
+import re
 import shlex
+import shutil
+import stat
+import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import JobDefinition, option_words
@@ -35,3 +41,25 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
     # cron ends a command at %, and drops a backslash before % or \. So each backslash gets '' after it.
     command = command.replace("\\", "\\''").replace("%", "\\%")
     return f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"
+
+
+def replaceable_file(job: JobDefinition, polity: Sequence[str]) -> str:
+    """Return a file that the job's line may run and that this user can overwrite or replace, or "".
+
+    Any argument may be a script, and polity's configuration can contain commands.
+    """
+    paths = [polity[0], sys.executable, __file__, str(job.options.get("config", ""))]
+    shell_words = re.split(r"""[\s;&|()'"]+""", " ".join(job.argv))
+    for word in (*job.argv, *shell_words):
+        program = None if "/" in word else shutil.which(word, path=job.variables.get("PATH", PATH))
+        paths.append(program or os.path.join(job.chdir or "/", word))
+    return next((path for path in paths if os.path.isfile(path) and _is_replaceable(Path(path))), "")
+
+
+def _is_replaceable(path: Path) -> bool:
+    for part in (path, *path.parents, *path.resolve().parents):
+        info = part.stat()
+        is_sticky = part.is_dir() and info.st_mode & stat.S_ISVTX  # as in /tmp, only an owner may rename
+        if info.st_uid == os.geteuid() or (os.access(part, os.W_OK) and not is_sticky):
+            return True
+    return False

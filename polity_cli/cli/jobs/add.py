@@ -13,10 +13,11 @@ from polity_cli.config.settings import Settings, environment_warnings
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.jobs import admission, install
-from polity_cli.jobs.crontab import crontab_line
+from polity_cli.jobs.crontab import crontab_line, replaceable_file
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.effects import about_other_nodes, rescheduling
 from polity_cli.jobs.on_calendar import on_calendar
+from polity_cli.jobs.program import account_of
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
@@ -105,6 +106,10 @@ def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answe
     if settings.config and settings.config != SYSTEM_CONFIG:
         # The job's user would not find a file in this user's home, and with it Serf's address and token.
         job = job._replace(options={**job.options, "config": os.path.abspath(settings.config)})
+    gains_root = os.geteuid() != 0 and account_of(job.user).pw_uid == 0
+    if gains_root and (path := replaceable_file(job, own_program())):
+        job = job._replace(user=account_of(str(os.geteuid())).pw_name)
+        _warn(f"the line runs the job as {job.user} instead of root, because {job.user} can overwrite {path}")
     line = crontab_line(job, own_program())
     error = Unfit(
         f"{job.role} was not added, because systemd is not running on this machine",
