@@ -14,6 +14,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
+from polity_cli.membership.starting_agents import MIN_VOTERS
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S, Node
@@ -21,9 +22,11 @@ from polity_cli.wire import electorate_codec
 
 DEFAULT_MIN_VOTES = 2
 """A cluster that shrinks to three voters can still lose one, and a single voter never decides alone."""
-_MIN_VOTERS = 3
-_AGENT_START_S = 3.0
-"""Enough for a `polity agent --vote &` on the previous line of a script to set its tag."""
+_AGENT_START_S = 8.0
+"""Enough for a `polity agent --vote &` on the previous line of a script to set its tag, which it delays
+by a few seconds if Serf has just started."""
+_TAG_SPREAD_S = 2.0
+"""Enough for gossip to bring a new tag to every node."""
 
 
 def found(
@@ -46,6 +49,12 @@ def found(
     if known is not None:
         return known, False
     members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
+    while _could_bootstrap_twice(members) and deadline.left_s() > 2 * _TAG_SPREAD_S:
+        earlier = set(future_voters(members))
+        session.stop.wait(_TAG_SPREAD_S)
+        members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
+        if set(future_voters(members)) == earlier:
+            break
     candidates = future_voters(members)
     planned = expected_voters(members)
     if rule is None and planned:
@@ -80,7 +89,7 @@ def _await_voters(
         candidates = future_voters(members)
         # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node
         # that has lost its ledger and sees no others must not found a second polity.
-        expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, _MIN_VOTERS)
+        expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
         if len(candidates) >= expected:
             return members
         if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):
@@ -92,11 +101,19 @@ def _await_voters(
     raise FoundingRefused(text, hint=missing_voters_hint(members))
 
 
+def _could_bootstrap_twice(members: Iterable[Node]) -> bool:
+    """Return whether the nodes that have no voter tag so far are enough for a cluster of their own.
+
+    When many agents start together, two nodes may each see three tags first, with no voter in common.
+    """
+    return sum(node.status == MemberStatus.ALIVE and not node.votes for node in members) >= MIN_VOTERS
+
+
 def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
     """Found the polity if the voters that `polity init` expects are there. Returns a new polity's record."""
     members = session.members()
     planned = expected_voters(members)
-    if not planned or len(future_voters(members)) < max(planned, _MIN_VOTERS):
+    if not planned or len(future_voters(members)) < max(planned, MIN_VOTERS):
         return None
     electorate, is_new = found(session, deadline=deadline)
     return electorate if is_new else None

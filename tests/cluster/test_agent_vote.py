@@ -47,7 +47,7 @@ def test_three_nodes_elect_and_still_vote_after_serf_restarts(cluster):
         for node in (n1, n2):
             stack.enter_context(node.popen("agent", "--vote"))
             wait_for_tag(node)
-        too_few = ask(n1, "elect", "primary")
+        too_few = ask(n1, "elect", "primary", "--timeout", "4")
         assert too_few.code == UNFIT
         assert "found" not in too_few.data["hint"], "only a lone node is told to bootstrap by itself"
         with n3.popen("agent", "--vote"):

@@ -9,6 +9,7 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.membership.starting_agents import retry_while_agents_start
 
 _CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
@@ -67,7 +68,10 @@ def decide(
             return outcome
 
     try:
-        outcome = invocation.with_retries(attempt)
+        if purpose is Purpose.ELECT and not retry:
+            outcome = retry_while_agents_start(session, attempt, invocation.deadline)
+        else:
+            outcome = invocation.with_retries(attempt)
     except (NoQuorum, OutcomeUnknown) as error:
         # Either the voter list could not be read from a quorum, or bootstrapping had an unknown outcome.
         # Scripts get the same keys as if the operation itself had ended that way.
