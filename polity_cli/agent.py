@@ -58,6 +58,7 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
+from polity_cli.transport.agent_lock import AgentLock
 from polity_cli.transport.announcements import asks_for_events, decode_news, is_epoch_notice
 from polity_cli.transport.departures import departure_topics
 from polity_cli.transport.direct import own_agent_unavailable
@@ -139,6 +140,7 @@ class Agent:
         self._stopping = Stop()
         self._leaving = Stop(self._stopping)
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
+        self._lock = AgentLock(self._leaving)
         self._client = Client(settings, is_service=True)
         self._tender = MembershipMaintainer(settings, self._client, self._leaving, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
@@ -178,11 +180,15 @@ class Agent:
             start_thread("shutdown", self._follow_shutdown)
             reload_socket.listen(self._reload)
             self._renew_log_level()
+            # A second agent should start nothing. If Serf is down, `_connect_as_voter` takes the lock later.
+            with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
+                self._lock.acquire(serf, self._settings, node_name(serf))
             start_thread("reconcile", self._tender.reconcile_electorate)
             self._renew_failover()
             self._renew_watcher()
             self._renew_http()
         self._vote()
+        self._lock.release()
         if http := self._http:
             http.stop()
         self._notify_part.end(_JOIN_TIMEOUT_S)
@@ -585,6 +591,7 @@ class Agent:
             serf = on_error.enter_context(self._connect())
             if self._voter is None:
                 _check_address(serf, self._settings.rpc_addr)
+                self._lock.acquire(serf, self._settings, node_name(serf))
             on_error.pop_all()
         return serf
 

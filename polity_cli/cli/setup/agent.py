@@ -30,7 +30,8 @@ def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
     To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
     needs neither root nor systemd. The option sets the Serf tag polity=voter, and restores it when Serf
     restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
-    Always start the agent as the same user, because it stores its votes in that user's state directory.
+    Always start the agent as the same user, because it stores its votes in that user's state directory. If
+    the node already has an agent for this namespace, the command exits with status 8.
 
     Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 

@@ -1,0 +1,218 @@
+"""Allows only one `polity agent` for each Serf node and namespace.
+
+Two agents would overwrite each other's tags, and answer for one node from two ledgers. The lock is an
+abstract socket (unix(7)), because all users share its name and the kernel releases it when the agent exits.
+
+Any user can bind such a name. If Serf has an RPC token, another user's process therefore counts as an agent
+only once it proves that it knows the token in the node's tag (`access.py`). The same check finds agents of
+version 0.4.0 and older, which do not take the lock.
+"""
+
+import errno
+import hashlib
+import os
+import re
+import shlex
+import socket
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.config.paths import file_of
+from polity_cli.config.settings import Settings
+from polity_cli.errors import SerfUnreachable, Unfit
+from polity_cli.serf.client import SerfClient
+from polity_cli.serf.listener import account_name
+from polity_cli.serf.types import Member
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import start_thread
+from polity_cli.transport.access import MESSAGES, AgentAddress, credentials_of, token_of
+from polity_cli.transport.questions import decode, encode
+
+_WAIT_S = 15.0
+"""Enough for an older agent to stop, which it cannot announce, and for a new agent to publish its token."""
+_REPLY_S = 1.0
+"""An agent replies within milliseconds. One that is too busy is asked again."""
+_RETRY_S = 0.05
+"""Short, because the node has no voter between the exit of one agent and the start of the next."""
+_MAX_REPLY_BYTES = 8192
+
+
+class _OtherAgent(NamedTuple):
+    """A running agent. `pid` is 0 in another container, and `is_stopping` is None if it has not replied."""
+
+    pid: int
+    uid: int
+    state_dir: str = ""
+    is_stopping: bool | None = None
+
+
+class AgentLock:
+    """The right to be a node's agent. Once `stop` is set, a new agent waits instead of refusing to start."""
+
+    def __init__(self, stop: Stop) -> None:
+        self._stop = stop
+        self._listener: socket.socket | None = None
+        self._acquired_name = ""
+
+    def acquire(self, serf: SerfClient, settings: Settings, node: str) -> None:
+        """Become the agent of `node`, unless this process already is.
+
+        Raises Unfit if another agent is running, and SerfError if Serf fails or `stop` is set while waiting.
+        """
+        name = lock_name(settings.namespace, _own_member(serf, node))
+        if name == self._acquired_name:
+            return
+        self.release()
+        deadline = Deadline(_WAIT_S)
+        is_logged = False
+        while not self._try_acquire(name, serf, settings, node, deadline):
+            if not is_logged:
+                logger.info("waiting, because another `polity agent` of %s may be starting or stopping", node)
+                is_logged = True
+            if self._stop.wait(_RETRY_S):
+                raise SerfUnreachable("stopped while waiting for another `polity agent`")
+        self._acquired_name = name
+
+    def release(self) -> None:
+        """Let another agent start."""
+        listener, self._listener = self._listener, None
+        self._acquired_name = ""
+        if listener is not None:
+            listener.shutdown(socket.SHUT_RDWR)  # wakes the thread in `accept`
+            listener.close()
+
+    def _try_acquire(
+        self, name: str, serf: SerfClient, settings: Settings, node: str, deadline: Deadline
+    ) -> bool:
+        """Return whether this agent may start, or False if it is too early to tell. Raises Unfit."""
+        is_free = self._bind(name, settings.state_dir)
+        owner = None if is_free else _ask_owner(name)
+        other = _serving_agent(serf, settings, node)
+        if owner is not None:
+            is_proven = other is not None and other.uid == owner.uid
+            if is_proven or not settings.rpc_auth or owner.uid in (0, os.geteuid()):
+                other = owner
+
+        if other is not None:
+            if other.is_stopping or (other.is_stopping is None and deadline.left_s()):
+                return False
+            raise _already_running(other, settings, node)
+        if not is_free:
+            if deadline.left_s():
+                return False
+            logger.warning(
+                "starting although an unknown process holds the lock for this node's agent; "
+                "run `ss -xap | grep polity-node` to identify it"
+            )
+        return True
+
+    def _bind(self, name: str, state_dir: str) -> bool:
+        """Take the lock. Returns False if another process has it."""
+        if self._listener is None:
+            try:
+                self._listener = socket.create_server(name, family=socket.AF_UNIX)
+            except OSError as error:
+                return error.errno != errno.EADDRINUSE  # a sandbox that forbids the socket must not block
+            start_thread("agent lock", self._reply, self._listener, os.path.abspath(state_dir))
+        return True
+
+    def _reply(self, listener: socket.socket, state_dir: str) -> None:
+        while listener is self._listener:
+            try:
+                caller, _ = listener.accept()
+            except OSError:  # the lock was released, or too many files are open
+                if self._stop.wait(_REPLY_S):
+                    return
+                continue
+            with caller, suppress(OSError):
+                caller.sendall(encode({"state_dir": state_dir, "is_stopping": self._stop.is_set()}))
+
+
+def lock_name(namespace: str, member: Member) -> str:
+    """Return the socket's name. The address tells apart nodes of the same name in different Serf clusters."""
+    key = repr((namespace, member.name, member.addr, member.port))
+    return f"\0polity-node {hashlib.sha256(key.encode()).hexdigest()}"
+
+
+def _own_member(serf: SerfClient, node: str) -> Member:
+    for member in serf.members_filtered(name=re.escape(node)):
+        return member
+    raise SerfUnreachable(f"the Serf agent does not list its own node {node}")
+
+
+def _ask_owner(name: str) -> _OtherAgent | None:
+    """Return the process that holds the lock, or None if it does not accept connections."""
+    owner = None
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(_REPLY_S)
+        connection.connect(name)
+        owner = _OtherAgent(*credentials_of(connection))
+        match decode(connection.recv(_MAX_REPLY_BYTES)):
+            case {"state_dir": str(state_dir), "is_stopping": bool(is_stopping)}:
+                owner = owner._replace(state_dir=state_dir, is_stopping=is_stopping)
+    return owner
+
+
+def _serving_agent(serf: SerfClient, settings: Settings, node: str) -> _OtherAgent | None:
+    """Return the agent that listens in this state directory, or that knows the token in the node's tag."""
+    path = file_of(settings.state_dir, settings.namespace, node, "socket")
+    with suppress(OSError):
+        connection, _ = AgentAddress(path).connect()
+        with connection:
+            return _OtherAgent(*credentials_of(connection), settings.state_dir)
+    token = token_of([_own_member(serf, node)], settings.namespace, node)
+    with suppress(OSError):
+        connection, handshake = AgentAddress(path, serf.addr, lambda: token).connect_shared(MESSAGES)
+        with connection:
+            connection.settimeout(_REPLY_S)
+            handshake.finish(connection)
+            return _OtherAgent(*credentials_of(connection))
+    return None
+
+
+def _already_running(other: _OtherAgent, settings: Settings, node: str) -> Unfit:
+    process = f"process {other.pid}" if other.pid else "in another container"
+    user = account_name(other.uid) or other.uid
+    return Unfit(
+        f"another `polity agent` is already running for {node} ({process}, user {user})",
+        hint=f"a node can have only one agent. {_how_to_replace(other, settings, node)}",
+    )
+
+
+def _how_to_replace(other: _OtherAgent, settings: Settings, node: str) -> str:
+    """Explain how to switch to this agent and keep the ledger, which holds the node's votes."""
+    new_dir = os.path.abspath(settings.state_dir)
+    if other.state_dir and os.path.realpath(other.state_dir) == os.path.realpath(new_dir):
+        return (
+            "To replace the running one, stop it first. Both use the same state directory, so no vote is lost"
+        )
+
+    new_prefix = file_of(new_dir, settings.namespace, node, "")
+    ledger = f"{new_prefix}ledger"
+    steps = "To switch to this one without losing the node's vote, stop both and keep them from restarting"
+    if other.state_dir and other.pid and not os.path.exists(ledger):
+        old_files = shlex.quote(file_of(other.state_dir, settings.namespace, node, "")) + "*"
+        folder = shlex.quote(new_dir)
+        commands = [f"test ! -e {shlex.quote(ledger)}"]
+        if not os.path.isdir(new_dir):
+            commands.append(f"install -d -m 700 -o {os.geteuid()} {folder}")
+        commands.append(f"mv -- {old_files} {folder}")
+        as_root = ""
+        if other.uid != os.geteuid():
+            commands.append(f"chown -hR {os.geteuid()}:{os.getegid()} {shlex.quote(new_prefix)}*")
+            as_root = " as root"
+        return f"{steps}. Then run `{' && '.join(commands)}`{as_root}, and start this one again"
+
+    old_dir = other.state_dir or "its state directory (~/.local/state/polity, or /var/lib/polity for root)"
+    steps += (
+        f". Then move the other agent's files {os.path.basename(new_prefix)}* from {old_dir} to {new_dir}, "
+        "make this user their owner, and start this one again"
+    )
+    if os.path.exists(ledger):
+        steps += (
+            f". {new_dir} already has such files, so check `polity voters` first. If the vote of {node} "
+            "counts, set those files aside; if it does not, keep them and move nothing"
+        )
+    return steps
