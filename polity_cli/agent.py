@@ -554,6 +554,7 @@ class Agent:
             self._exchange.notify(key)
 
     def _connection_changed(self, change: Change) -> None:
+        self._board.set_serf_reachable(change.connected)
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=the Serf agent is unreachable: {change.error}"

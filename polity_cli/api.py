@@ -371,8 +371,9 @@ class Polity:
                 result's `slot`.
             reason: A comment of up to 100 bytes, which appears in `query_log`.
             take_over: Replace a holder that has been gone from Serf for 5 seconds and whose agent does not
-                answer, unless a lease, pin, pause or drain protects it. That holder may only be partitioned,
-                so use `hold` for tasks that must never overlap. Cannot be combined with `slot`.
+                answer or has been without Serf for 45 seconds, unless a lease, pin, pause or drain protects
+                it. That holder may only be partitioned, so use `hold` for tasks that must never overlap.
+                Cannot be combined with `slot`.
 
         Returns:
             A future for the tenure. It raises `LostElection` if another node holds the role, and `SlotTaken`

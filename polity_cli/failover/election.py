@@ -24,7 +24,11 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 from polity_cli.transport.questions import Body
-from polity_cli.wire.report import REPORT
+from polity_cli.wire.report import REPORT, NodeReport
+
+SERF_DOWN_S = 45.0
+"""A holder cannot run an election without Serf. This is longer than a restart of Serf takes, and shorter than
+the interval of a cron job."""
 
 
 class TakeOverElection:
@@ -78,11 +82,8 @@ class TakeOverElection:
         assert old.holder is not None
         if not self._absences.stays_away(old.holder, SETTLE_S, deadline):
             return False
-        if _answers(self._session, role, old.holder, deadline):
-            self.refusal = (
-                f"the role was not taken over, because polity still answers on {old.holder}; "
-                "run `polity doctor` there"
-            )
+        if sign := _sign_of_life(self._session, role, old.holder, deadline):
+            self.refusal = f"the role was not taken over, because {sign}; run `polity doctor` there"
             return False
         turn_s = stagger_s(self._session.node, self._absences.present, role, priority=0)
         self._session.stop.wait(min(turn_s, deadline.left_s() / 2))
@@ -153,16 +154,23 @@ class _AbsenceTimer:
         self._observed_s = now_s
 
 
-def _answers(session: Session, role: str, node: str, deadline: Deadline) -> bool:
-    """Return whether polity answers on a node that is gone from Serf.
+def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) -> str:
+    """Return why a node that is gone from Serf may still use its role, or "".
 
     A direct connection reaches an agent whose Serf has stopped. A query reaches a hook, or a running node
     that `serf force-leave -prune` has removed from the member list.
     """
     question: Body = {"fresh_s": None, "roles": []}
-    if dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S))):
-        return True
-    return session.ended(role, node, deadline=deadline.within(ANSWER_S)) is not None
+    answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
+    if not answers and session.ended(role, node, deadline=deadline.within(ANSWER_S)) is None:
+        return ""
+    down_s = NodeReport.of(answers.get(node, {})).serf_down_s
+    if down_s >= SERF_DOWN_S:
+        return ""
+    sign = f"polity still answers on {node}"
+    if down_s:
+        sign += f", whose Serf has been down for only {int(down_s)} of the required {SERF_DOWN_S:g} seconds"
+    return sign
 
 
 def _protection(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str:

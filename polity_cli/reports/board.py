@@ -64,6 +64,7 @@ class ReportStore:
         self._remembered: dict[str, WorkReport] = {}
         self._found = NodeReport()
         self._log_level = ""
+        self._serf_down_since_s = inf
         self._shutdown = ShutdownStage.NONE
         self._quorum_notice_until_s = -inf
         self._inspected_s, self._pending_since_s = -inf, inf
@@ -173,6 +174,11 @@ class ReportStore:
             reply.update(shutdown=ShutdownNotice.QUORUM, shutdown_s=left_s)
         entry.reply(reply)
 
+    def set_serf_reachable(self, is_reachable: bool) -> None:
+        """Record the result of the agent's latest attempt to reach Serf."""
+        with self._lock:
+            self._serf_down_since_s = inf if is_reachable else min(self._serf_down_since_s, monotonic())
+
     # For any node
 
     def node_report(self, fresh_s: float) -> NodeReport:
@@ -201,6 +207,7 @@ class ReportStore:
             can_reload=True,
             shutdown=self._shutdown,
             reloaded_at=self.reloaded_at,
+            serf_down_s=max(0.0, now_s - self._serf_down_since_s),
             clock_at=time(),
             is_stale=is_stale,
             pending_s=pending_s,

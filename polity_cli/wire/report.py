@@ -262,6 +262,8 @@ class NodeReport(NamedTuple):
     """A `ShutdownStage`."""
     reloaded_at: float = 0.0
     """When the agent began its latest successful reload; 0 if it has had none."""
+    serf_down_s: float = 0.0
+    """How long the agent has been unable to reach its Serf agent; 0 if it can, and up to version 0.4.0."""
     keeps_spares: bool = False
     """Whether the agent knows about spares. An older one adds every tagged node to the voter list."""
     is_leaving: bool = False

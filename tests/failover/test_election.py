@@ -8,6 +8,7 @@ import pytest
 
 from polity_cli import BadInput, LostElection, Polity
 from polity_cli.client import uses
+from polity_cli.client.client import Client
 from polity_cli.client.seat_choice import SeatChoice
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
@@ -21,6 +22,7 @@ from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
+from tests.support.releases import LATEST, exported, install
 
 
 @pytest.fixture
@@ -107,7 +109,11 @@ def record_service(session):
         (lambda session: session.transfer("report", PAUSED, anew=True), ""),
     ],
 )
-def test_a_protected_role_stays_although_the_candidates_ledger_missed_that(five, protect, cause):
+@pytest.mark.parametrize("answers", [{}, {"n1": {"serf_down_s": 60.0}}], ids=["dead", "without-serf"])
+def test_a_protected_role_stays_although_the_candidates_ledger_missed_that(
+    five, monkeypatch, protect, cause, answers
+):
+    monkeypatch.setattr(Client.dialer, "ask_agents", lambda *_: iter(answers.items()))
     with five.without("n2"):
         protect(five.session("n1"))
     before = five.session("n3").tenure_of("report")
@@ -174,7 +180,7 @@ def test_quiet_hides_wins_and_losses_but_not_errors(cluster):
 
 
 @pytest.mark.slow
-def test_a_holder_without_serf_stays_until_its_agent_is_gone_too(cluster):
+def test_a_holder_that_has_just_lost_serf_stays_until_its_agent_is_gone_too(cluster):
     n1, n2, n3 = cluster(3, voters="agent").nodes
     for role in ("report", "library"):
         ok(ask(n1, "elect", role))
@@ -189,10 +195,32 @@ def test_a_holder_without_serf_stays_until_its_agent_is_gone_too(cluster):
         refused = ask(n2, "elect", "report", "--take-over", "--timeout", "60")
         assert refused.code == NO
         assert "still answers on n1" in refused.data["hint"]
-        assert by_library.exception().hint == refused.data["hint"]
+        for hint in (refused.data["hint"], by_library.exception().hint):
+            assert "n1, whose Serf has been down for only" in hint
 
         n1.kill()
         by_library = polity.run_election("library", take_over=True, timeout_s=60)
         won = ok(ask(n2, "elect", "report", "--take-over", "--timeout", "60")).data
         assert (won["outcome"], won["previous_holder"], won["term"]) == ("won", "n1", 3)
         assert by_library.result().holder == "n3"
+
+
+@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.timeout(400)
+def test_a_holder_without_serf_is_replaced_unless_its_agent_is_older(cluster, tmp_path):
+    old, stopped, frozen, taker, *_ = cluster(7, voters="agent").nodes
+    install(old, exported(LATEST, tmp_path))
+    for node in (stopped, frozen, old):
+        ok(ask(node, "elect", node.name, "--wait"))
+    wait_for(lambda: "only through Serf" not in taker.polity("doctor").stdout, 60, "direct connections")
+    old.kill_serf()
+    stopped.kill_serf()
+    frozen.pause_serf()
+
+    def replace(node):
+        return ask(taker, "elect", node.name, "--take-over")
+
+    wait_for(lambda: replace(stopped).code == OK, 120, "the take-over from a stopped Serf")
+    wait_for(lambda: replace(frozen).code == OK, 60, "the take-over from a frozen Serf")
+    assert "still answers on n1;" in replace(old).data["hint"]

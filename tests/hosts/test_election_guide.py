@@ -64,9 +64,6 @@ def test_the_guide(site_of):
         start_serf_with_handlers(host)
     for name, command, _ in steps(GUIDE, "Setting up"):
         site[name].do(as_ops(f"exec >agent.log 2>&1; {command}"))
-    wait_for(
-        lambda: all("voting as" in host.read(f"{HOME}/agent.log") for host in site.hosts), 60, "the agents"
-    )
     follow(site, "From a shell")
 
     # db1 gets the roles, so that its death makes cron and the handler take over.
@@ -123,3 +120,13 @@ def test_the_guide(site_of):
     start_serf_with_handlers(db1, start_join=["10.0.0.2:8946"])
     wait_for(lambda: "voting as db1" in db1.read(f"{HOME}/polity.log"), 90, "cron to start the agent")
     assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
+
+    section = (ROOT / GUIDE).read_text().partition("## Automatic failover")[2]
+    path = re.search(r"`(\S+polity\.toml)`", section)[1]
+    table = blocks("guides/elections", "toml")[0]
+    db2.do(as_ops(f"printf %s {shlex.quote(table)} >>{path}"))
+    assert db2.do(as_ops("polity who -q primary")) == "db2\n", "the RPC token is still found"
+
+
+def test_the_readme_has_the_crontab_of_the_guide():
+    assert "".join(blocks("guides/elections", "crontab")) in (ROOT / "README.md").read_text()

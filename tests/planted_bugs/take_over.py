@@ -1,10 +1,13 @@
 """Injected bugs in `polity elect --take-over`."""
 
 from dataclasses import dataclass
+from math import inf
 from typing import ClassVar
 
 from polity_cli.client.session import Session
 from polity_cli.failover import election
+from polity_cli.reports.board import ReportStore
+from polity_cli.wire.report import NodeReport
 from tests.judges.operation import Violation
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug
@@ -16,15 +19,16 @@ class SimultaneousTakeOvers:
     """Runs the schedules of `simulation/take_over.py` until one fails."""
 
     breaks: str
+    seeds: range = take_over.SEEDS
     name: ClassVar = "simultaneous take-overs"
 
     def run(self, *, with_trace=True):
-        for seed in take_over.SEEDS:
+        for seed in self.seeds:
             try:
                 take_over.simulate(seed)
             except Violation as violation:
                 return Finding(f"seed {seed}", str(violation))
-        return Finding(f"{len(take_over.SEEDS)} schedules")
+        return Finding(f"{len(self.seeds)} schedules")
 
 
 def _drop_guards(patch, **guards):
@@ -54,4 +58,26 @@ def an_election_checks_for_a_drain_only_before_it_takes_over(patch):
 
 @bug(SimultaneousTakeOvers("E3"))
 def an_election_takes_silence_for_an_answer(patch):
-    patch.setattr(election, "_answers", lambda *_: True)
+    patch.setattr(election, "_sign_of_life", lambda *_: "it answers")
+
+
+@bug(SimultaneousTakeOvers("E3", take_over.SERF_OUTAGES))
+def an_agent_without_serf_blocks_the_take_over_forever(patch):
+    patch.setattr(election, "SERF_DOWN_S", inf)
+
+
+@bug(SimultaneousTakeOvers("E4", take_over.SERF_OUTAGES))
+def an_election_takes_over_during_a_serf_restart(patch):
+    patch.setattr(election, "SERF_DOWN_S", 30.0)
+
+
+@bug(SimultaneousTakeOvers("E4", take_over.SERF_OUTAGES))
+def an_agent_counts_from_an_earlier_serf_outage(patch):
+    shipped = ReportStore.set_serf_reachable
+    patch.setattr(ReportStore, "set_serf_reachable", lambda store, _: shipped(store, False))
+
+
+@bug(SimultaneousTakeOvers("E4", take_over.SERF_OUTAGES))
+def an_election_assumes_that_an_older_agent_has_no_serf(patch):
+    shipped = NodeReport.of
+    patch.setattr(NodeReport, "of", lambda data: shipped({"serf_down_s": 3600.0, **data}))

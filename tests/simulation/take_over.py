@@ -2,10 +2,12 @@
 
 n1 holds the role and dies. The other nodes run the election at nearly the same time, while messages are lost,
 repeated and delayed. In some schedules an operator pauses the role, re-elects n1, or drains a candidate.
+In others only n1's Serf stops, and its agent, of this or an older version, keeps answering.
 
     E1  at most one candidate is told that it holds the role, and none replaces a tenure of the operator
     E2  once a drain has seen that its node holds nothing, no election succeeds on that node
     E3  without an operator, the next round of elections succeeds on exactly one node
+    E4  a holder whose agent answers is replaced only if that agent reports 45 s without Serf, in one outage
 """
 
 import random
@@ -22,8 +24,10 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.errors import Drained, NoQuorum, OutcomeUnknown
 from polity_cli.failover import election
 from polity_cli.membership.first_election import elect_or_found
+from polity_cli.reports import board
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.wire.report import REPORT
 from tests.judges.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulator.cluster import unreliable
@@ -31,7 +35,8 @@ from tests.simulator.electorates import MAJORITY
 from tests.simulator.ports import SimPort
 from tests.simulator.sessions import SessionCluster
 
-SEEDS = range(80)
+SEEDS = range(100)
+SERF_OUTAGES = SEEDS[80:]
 ROLE = "report"
 CANDIDATES = "n2", "n3", "n4", "n5"
 
@@ -105,6 +110,55 @@ class _TakeOverRace:
             self.evacuated.add(session.node)
 
 
+class _HoldersAgent:
+    """n1's agent, with the shipped report. An older version does not report the state of its Serf."""
+
+    def __init__(self, cluster, *, is_old):
+        self.cluster = cluster
+        self.is_old = is_old
+        self.store = board.ReportStore()
+
+    def set_serf(self, status):
+        self.cluster.status["n1"] = status
+        if not self.is_old:
+            self.store.set_serf_reachable(status == "alive")
+
+    def answer(self, settings, serf, agent, nodes, message, deadline):
+        if "n1" in nodes:
+            yield "n1", self.store.topics[REPORT].answer({"roles": []})
+
+
+def _stop_only_serf(race, patch):
+    """Restart n1's Serf twice during elections, and then stop it permanently."""
+    cluster, rng = race.cluster, race.rng
+    patch.setattr(board, "monotonic", cluster.clock)
+    agent = _HoldersAgent(cluster, is_old=rng.random() < 0.3)
+    patch.setattr(Client.dialer, "ask_agents", agent.answer)
+    gone = rng.choice(["failed", "left", None])
+    cluster.faults = unreliable(rng.choice([0, 0.1]), 0.1, 0.1)
+    for _ in range(2):
+        outage_s = rng.uniform(10, 44)
+        agent.set_serf(gone)
+        cluster.at(cluster.now_s + outage_s, agent.set_serf, "alive")
+        race.run_together(*((node, rng.uniform(0, outage_s), race.elect) for node in CANDIDATES))
+        cluster.sleep(outage_s)
+        if race.winners:
+            raise Violation(f"E4: a Serf restart of {outage_s:.0f} s moved the role")
+
+    for _ in range(9):  # the agent keeps trying to connect
+        agent.set_serf(gone)
+        cluster.sleep(5)
+    race.run_together(*race.candidates(CANDIDATES))
+    cluster.faults = ()
+    race.run_together(*race.candidates(CANDIDATES))
+    if agent.is_old and race.winners:
+        raise Violation("E4: the role was taken from an older agent that answers")
+    if len(race.winners) > 1:
+        raise Violation(f"E1: the elections succeeded on {sorted(race.winners)}")
+    if not agent.is_old and not race.winners:
+        raise Violation("E3: a holder without Serf has kept its role")
+
+
 def simulate(seed):
     """Run one schedule. Raises Violation."""
     rng = random.Random(seed)
@@ -115,6 +169,9 @@ def simulate(seed):
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(cluster, serf.node))
         race = _TakeOverRace(cluster, rng)
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))
+        if seed in SERF_OUTAGES:
+            _stop_only_serf(race, patch)
+            return
         cluster.kill("n1")
         cluster.status["n1"] = rng.choice(["failed", "left", None])
         cluster.faults = unreliable(rng.choice([0, 0.1, 0.2]), 0.1, 0.1)

@@ -1,4 +1,4 @@
-"""Simultaneous take-overs keep E1 to E3 of `take_over.py`."""
+"""Simultaneous take-overs keep E1 to E4 of `take_over.py`."""
 
 from tests.simulation.take_over import SEEDS, simulate
 

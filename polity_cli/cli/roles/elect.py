@@ -51,11 +51,13 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
 
     Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
     The printed term never decreases, so it works as a fencing token. The first election bootstraps a new
-    cluster. With --max, this node requests one of N seats, unless it already holds one.
+    cluster, and waits until --timeout for agents that are still starting. With --max, this node requests one
+    of N seats, unless it already holds one.
 
     A holder keeps ROLE even if it dies. With --take-over, this node replaces a holder that Serf shows as
     failed or left, or no longer lists, if that lasts for 5 seconds and the holder's polity agent does not
-    answer. This never overrides a lease, a pin, a pause or a drain.
+    answer, or reports that its Serf has been down for 45 seconds. This never overrides a lease, a pin, a
+    pause or a drain.
 
     The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
     command must never overlap, use `polity run` instead, which stops the command before the role moves.
