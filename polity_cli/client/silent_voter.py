@@ -5,43 +5,49 @@ from contextlib import suppress
 
 from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError, SerfError
+from polity_cli.system.clock import Deadline
 from polity_cli.transport.endpoint import peers_of
 
-_IN_HANDLER = "this is running inside a Serf event handler"
+_PROBE_S = 1.0
+"""Enough for a direct connection. It is short, because the command has usually timed out already."""
 _EXPLANATION = (
-    f"{_IN_HANDLER}. Serf runs one handler at a time, so this node's hook "
+    "this is running inside a Serf event handler. Serf runs one handler at a time, so this node's hook "
     "cannot vote while Serf waits for that handler. Start `polity agent --vote` on each voter, or detach the "
     "work from the handler: `(polity elect ROLE && COMMAND) </dev/null >>~/polity.log 2>&1 &`"
 )
 
 
 def explain_blocked_hook(session: Session, error: PolityError) -> None:
-    """Add the cause and the fix to the hint, if `error` may come from a handler that blocks Serf."""
-    if "SERF_EVENT" not in os.environ or not isinstance(error, NoQuorum | OutcomeUnknown | FoundingRefused):
+    """Add the cause and the fix to the hint, if `error` may come from a handler that blocks the hook."""
+    if not _lacks_votes_in_handler(error):
         return
-    if _IN_HANDLER in error.hint:
+    if not _is_own_voter_silent(session) or _EXPLANATION in error.hint:
         return
-    if _is_own_voter_silent(session):
-        # An unknown outcome keeps its warning, because the hook still votes once the handler has exited.
-        error.hint = _EXPLANATION + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")
-    elif ports := _ports_of_silent_agents(session):
-        numbers = " and ".join(map(str, sorted(set(ports.values()))))
-        error.hint = (
-            f"{_IN_HANDLER}, where votes need direct connections, but `polity agent` did not answer on "
-            f"{', '.join(sorted(ports))}. Check that it runs there, and open TCP port {numbers} between the "
-            f"nodes. Also, {error.hint}"
-        )
+    # An unknown outcome keeps its warning, because the hook still votes once the handler has exited.
+    error.hint = _EXPLANATION + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")
 
 
-def _ports_of_silent_agents(session: Session) -> dict[str, int]:
-    """Return the published port of each other voter that is alive in Serf, but has not answered."""
-    silent = {node.name for node in session.last_members if node.is_live_voter}
-    silent -= {session.node, *session.voters.polities}
-    if silent and session.has_agent:
-        with suppress(SerfError):
-            peers = peers_of(session.serf, session.namespace)
-            return {node: peer.endpoint.port for node, peer in peers.items() if node in silent}
-    return {}
+def explain_blocked_port(session: Session, error: PolityError) -> None:
+    """In a handler, add to the hint which voters cannot be reached directly. This can take a second.
+
+    The votes do not show that, because some may have come through Serf before the other handlers started.
+    """
+    if not _lacks_votes_in_handler(error) or _is_own_voter_silent(session) or "TCP port" in error.hint:
+        return
+    from polity_cli.wire.report import REPORT  # noqa: PLC0415 - would slow down every election
+
+    with suppress(SerfError):
+        peers = peers_of(session.serf, session.namespace)
+        voters = {node.name for node in session.last_members if node.is_live_voter and node.name in peers}
+        voters.discard(session.node)
+        answers = dict(session.ask_agents(voters, REPORT, {"roles": []}, Deadline(_PROBE_S)))
+        if silent := sorted(voters - answers.keys()):
+            ports = " and ".join(sorted({str(peers[node].endpoint.port) for node in silent}))
+            error.hint = (
+                "this is running inside a Serf event handler, where votes need direct connections, but "
+                f"`polity agent` did not answer on {', '.join(silent)}. Check that it runs there, and open "
+                f"TCP port {ports} between the nodes. Also, {error.hint}"
+            )
 
 
 def explain_stopped_agent(session: Session, error: PolityError) -> None:
@@ -52,6 +58,10 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
         if session.node in session.agent_nodes():
             advice = "this node's polity agent is down: start its service, or run `polity agent --vote`"
             error.hint = f"{advice}. Also, {error.hint}"
+
+
+def _lacks_votes_in_handler(error: PolityError) -> bool:
+    return "SERF_EVENT" in os.environ and isinstance(error, NoQuorum | OutcomeUnknown | FoundingRefused)
 
 
 def _is_own_voter_silent(session: Session) -> bool:

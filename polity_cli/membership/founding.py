@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from polity_cli.client.founding import found_with, known_record, record_of_others
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
+from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
@@ -14,7 +15,6 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
-from polity_cli.membership.starting_agents import MIN_VOTERS
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S, Node

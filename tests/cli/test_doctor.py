@@ -44,7 +44,7 @@ def test_hints_name_the_namespace(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "doctor", "--namespace", "db", code=8)
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}
     assert "`polity agent --vote --namespace db`" in hints["tag"]
-    unfounded = ask(nodes["n1"], "found", "--namespace", "db", code=8)
+    unfounded = ask(nodes["n1"], "found", "--timeout", "1", "--namespace", "db", code=8)
     assert "`POLITY_NAMESPACE=db polity agent --vote`" in unfounded["hint"]
 
 

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.endpoint import peers_of
 from tests.cluster.commands import ask, ok
@@ -39,7 +40,7 @@ def test_the_handler_is_not_blamed_if_the_hook_answers(cluster):
 
 
 @pytest.mark.slow
-def test_an_election_in_a_handler_names_the_port_of_the_agents_that_do_not_answer(cluster):
+def test_an_election_in_a_handler_names_the_port_of_the_agents_that_do_not_answer(cluster, monkeypatch):
     n1, n2 = cluster(2, voters="agent", env={"SERF_EVENT": "user"}).nodes
     ok(ask(n1, "found", "--expect", "2"))
     with n1.serf() as serf:
@@ -47,3 +48,6 @@ def test_an_election_in_a_handler_names_the_port_of_the_agents_that_do_not_answe
     n2.pause_voter()
     hint = ask(n1, "elect", "primary", "--timeout", "2").data["hint"]
     assert hint.count(f"did not answer on n2. Check that it runs there, and open TCP port {port} ") == 1
+    monkeypatch.setenv("SERF_EVENT", "user")
+    with Polity(rpc_addr=n1.rpc_addr, state_dir=n1.state_dir) as polity:
+        assert f"TCP port {port} " in polity.run_election("other", timeout_s=2).exception().hint

@@ -4,11 +4,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from polity_cli.client.starting_agents import retry_while_agents_start
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership import founding
 from polity_cli.membership.first_election import elect_or_found
-from polity_cli.membership.starting_agents import retry_while_agents_start
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import NO, OK
 

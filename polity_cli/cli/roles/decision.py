@@ -7,9 +7,9 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller
+from polity_cli.client.starting_agents import retry_while_agents_start
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.membership.starting_agents import retry_while_agents_start
 
 _CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
