@@ -529,7 +529,7 @@ class Agent:
             namespace=namespace,
             path=file_of(state_dir, namespace, node, "socket"),
             open_voter=open_voter,
-            connect=partial(self._connect_as, node),
+            connect=partial(self._connect_exchange, node),
             publish=self._tag_keeper.publish,
             listen_on=(direct.host, direct.port),
             enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
@@ -594,6 +594,16 @@ class Agent:
                 _check_address(serf, self._settings.rpc_addr)
                 self._lock.acquire(serf, self._settings, node_name(serf))
             on_error.pop_all()
+        return serf
+
+    def _connect_exchange(self, node: str) -> SerfClient:
+        """Connect for the exchange, whose polls also detect a frozen Serf. The voter's stream stays open."""
+        try:
+            serf = self._connect_as(node)
+        except SerfError:
+            self._board.set_serf_reachable(False)
+            raise
+        self._board.set_serf_reachable(True)
         return serf
 
     def _connect_as(self, node: str) -> SerfClient:
