@@ -15,7 +15,7 @@ def polity_agent(node: DevNode, *args: str) -> Iterator[subprocess.Popen[str]]:
     """Runs an additional `polity agent` for the node. The block starts when it votes."""
     with node.popen("agent", *args) as agent:
         assert agent.stderr is not None
-        line = agent.stderr.readline()
+        line = next((line for line in agent.stderr if "listening for" not in line), "")
         assert "voting as" in line or "serving as" in line, line
         yield agent
 

@@ -128,4 +128,4 @@ def test_an_agent_of_the_last_release_blocks_a_start_only_until_it_exits(node, a
         with node.popen("agent", "--vote") as new:
             assert "waiting, because another" in new.stderr.readline()
             end(old)
-            assert "voting as n1" in new.stderr.readline()
+            assert any("voting as n1" in line for line in new.stderr)
