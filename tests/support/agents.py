@@ -16,6 +16,8 @@ def polity_agent(node: DevNode, *args: str) -> Iterator[subprocess.Popen[str]]:
     with node.popen("agent", *args) as agent:
         assert agent.stderr is not None
         line = next((line for line in agent.stderr if "listening for" not in line), "")
+        if "listening for other agents" in line:
+            line = agent.stderr.readline()
         assert "voting as" in line or "serving as" in line, line
         yield agent
 
