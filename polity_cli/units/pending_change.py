@@ -3,6 +3,8 @@
 `polity service add` writes the record before it changes the definition. The supervisor deletes it once the
 service is stable. If the service fails first, the supervisor runs `setup/rollback.py`, which restores the
 previous definition and stores the result here. The record is in /run, so a reboot makes a change final.
+
+A change that adopts running resources is pending only while `add` runs; see `setup/failed_adoption.py`.
 """
 
 import json
@@ -10,7 +12,7 @@ import os
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.system import unit_files
+from polity_cli.system import processes, unit_files
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 
@@ -47,6 +49,13 @@ class PendingChange(NamedTuple):
         return [unit for unit in self.line.units if unit not in kept]
 
     @property
+    def adopted(self) -> list[str]:
+        """The resources that a rollback would leave running unmanaged."""
+        if not self.previous_command:
+            return self.running
+        return [] if self.restarts else [unit for unit in self.added_units if unit in self.running]
+
+    @property
     def must_stay_healthy(self) -> bool:
         """Whether the health check has no reason to fail, because nothing that it tests is starting."""
         if self.restarts or not self.previous_command:
@@ -66,6 +75,12 @@ def read(tie: ManagedService) -> PendingChange | None:
         return PendingChange(**{name: fields[name] for name in PendingChange._fields if name in fields})
     except (ValueError, TypeError):
         return None
+
+
+def is_add_waiting(tie: ManagedService) -> bool:
+    """Return whether there is a record, and the command that wrote it is still running."""
+    change = read(tie)
+    return change is not None and processes.is_running(change.add_pid)
 
 
 def as_file(tie: ManagedService, change: PendingChange) -> dict[str, str]:

@@ -212,6 +212,8 @@ class WorkReport(NamedTuple):
     """Whether such a pin is in effect on the node."""
     started_by: tuple[str, ...] = ()
     """Under a pin that allows starts: the other units that can start one of the services."""
+    is_provisional: bool = False
+    """Whether `polity service add` may still undo an adoption, and leave the resources running unmanaged."""
     reload_error: str = ""
     version: str = ""
     """Of the supervisor, which may be older than the node's agent."""

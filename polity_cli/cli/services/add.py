@@ -1,6 +1,7 @@
 """Implements `polity service add`, which adds or changes a managed service on this node."""
 
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
@@ -26,8 +27,9 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import environment_warnings
-from polity_cli.errors import NoQuorum, NotFounded, SerfError
+from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.run.job import Job
+from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
 from polity_cli.units import pending_change
@@ -39,6 +41,7 @@ from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import (
     admission,
     disk_fence,
+    failed_adoption,
     health_trial,
     install,
     mirrors,
@@ -47,7 +50,7 @@ from polity_cli.units.setup import (
     rollback,
     uninstall,
 )
-from polity_cli.units.setup.outcome import AddOutcome, OutcomeWatcher
+from polity_cli.units.setup.outcome import AddOutcome, AddResult, AdoptionFailed, OutcomeWatcher
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan, plan_for
 from polity_cli.units.setup.stop_times import stop_times
@@ -121,7 +124,8 @@ def add(
 
     If the units are already running, add the service on that node first. They keep running unless another
     node holds the role. The command succeeds when the service has been up for 5 seconds, or when this node is
-    a standby. It is not an error if the service is still starting after --timeout.
+    a standby. It is not an error if the service is still starting after --timeout. If the service fails while
+    this command waits, the adopted units are left running unmanaged; do not add them on another node then.
 
     To change a service, run `add` again with all of its options. Health checks, timeouts, the lease and
     virtual IPs change without a restart; use --dry-run to see whether a change needs one. Change --health-cmd
@@ -168,6 +172,8 @@ def _carry_out(
         if session is not None and not dry_run and health_trial.is_due(tie, line, plan):
             for warning in health_trial.run(session, tie, job, definition, plan):
                 terminal.say(f"warning: {warning}")
+        if session is not None and not dry_run:  # one may have begun during the checks
+            _await_other_adoptions(session, tie, definition, invocation.options.timeout)
         invocation.close()
         changes = layout.plan(tie, layout.wanted_files(tie, line.command))
         data = {
@@ -188,7 +194,7 @@ def _carry_out(
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(tie, definition, session.node, timeout_s, invocation.interruption)
         change = _install(tie, line, definition, changes, plan)
-    outcome, text = watcher.wait(change)
+    outcome, text = _await_result(watcher, tie, change)
     if outcome is not AddOutcome.STANDING_BY and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
@@ -206,6 +212,32 @@ def _carry_out(
         for sentence in note.splitlines():
             terminal.say(sentence)
     return Answer({"outcome": outcome, **data}, text, note=note)
+
+
+def _await_other_adoptions(
+    session: Session, tie: ManagedService, definition: Definition, timeout_s: float
+) -> None:
+    """Raise PolityError if this node would add a resource that another node is about to leave unmanaged."""
+    if not tie.command() or not set(definition.units) <= set(tie.definition().units):
+        failed_adoption.wait_for_other_nodes(session, definition.role, timeout_s, terminal.say)
+
+
+def _await_result(watcher: OutcomeWatcher, tie: ManagedService, change: PendingChange | None) -> AddResult:
+    """Wait for the service, and undo an adoption that fails meanwhile. Raises PolityError."""
+    try:
+        return watcher.wait(change)
+    except AdoptionFailed as failure:
+        assert change is not None
+        raise Unfit(
+            failed_adoption.undo(tie, change, str(failure), _announce_undo), hint=failure.hint
+        ) from None
+
+
+def _announce_undo(warning: str) -> None:
+    """Make sure that this command reports its result. Children such as `systemctl` ignore the signals too."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    terminal.say(f"warning: {warning}")
 
 
 def _install(
@@ -256,6 +288,8 @@ def _checked_session(
     try:
         session = invocation.connect()
         timeout_s = invocation.options.timeout
+        if not is_optional:
+            _await_other_adoptions(session, tie, definition, timeout_s)
         warnings = admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s)
     except (SerfError, NoQuorum, NotFounded) as error:
         if not is_optional:

@@ -38,6 +38,10 @@ class AddResult(NamedTuple):
     text: str
 
 
+class AdoptionFailed(Unfit):
+    """The supervisor is waiting for this command to undo an adoption. The message is the failure."""
+
+
 class OutcomeWatcher:
     """Follows a service on this node. Create it before the change, because earlier failures do not count."""
 
@@ -59,6 +63,7 @@ class OutcomeWatcher:
 
         A service that has come up by then is still watched until it is stable, and a rollback of `change`
         until it is done. Raises Unfit if the service has failed, or cannot start without an operator.
+        That error is AdoptionFailed if it is up to the caller to undo `change`.
         """
         start_deadline = Deadline(self._timeout_s)
         stable_deadline = Deadline(self._timeout_s + STEADY_S)
@@ -69,6 +74,9 @@ class OutcomeWatcher:
                 self._check_not_rolled_back(change)
             deadline = start_deadline
             if supervisor is not None and supervisor.record.is_rolling_back:
+                if change is not None and change.adopted:
+                    hint = f"fix the cause, and run this command again on {self._node}. See {self._journal}"
+                    raise AdoptionFailed(supervisor.record.change_failure, hint=hint)
                 deadline = rollback_deadline
             elif supervisor is not None:
                 if result := self._final_result(supervisor):
@@ -76,7 +84,7 @@ class OutcomeWatcher:
                 if supervisor.progress().is_up:
                     deadline = stable_deadline
             if not deadline.left_s() or self._stop.wait(_POLL_S):
-                return self._result_at_timeout(supervisor)
+                return self._result_at_timeout(supervisor, change)
 
     def _final_result(self, supervisor: SupervisorState) -> AddResult | None:
         record = supervisor.record
@@ -116,7 +124,9 @@ class OutcomeWatcher:
         if record.left and not record.is_unchecked:  # a first check may only be slow
             raise self._error(f"the service is blocked on {node}: {record.left}", f"see {self._journal}")
 
-    def _result_at_timeout(self, supervisor: SupervisorState | None) -> AddResult:
+    def _result_at_timeout(
+        self, supervisor: SupervisorState | None, change: PendingChange | None
+    ) -> AddResult:
         if supervisor is None:
             text = f"{self._role} is still starting on {self._node}"
             return AddResult(AddOutcome.WAITING, f"{text}. {self._journal} shows the progress")
@@ -132,7 +142,9 @@ class OutcomeWatcher:
             text = f"{self._role} is still starting on {self._node}"
             if record.why_not_up:
                 text += f": {record.why_not_up}"
-        if record.has_pending_change:
+        if change is not None and change.adopted:
+            text += f". It stays managed: if it fails to start, polity also stops {', '.join(change.adopted)}"
+        elif record.has_pending_change:
             text += ". If it fails to start, polity rolls this change back"
         return AddResult(AddOutcome.WAITING, f"{text}. {self._journal} shows the progress")
 
@@ -153,14 +165,12 @@ class OutcomeWatcher:
                 "run `polity service add` with a definition that works",
             )
         raise Unfit(
-            f"the change to {self._role} was rolled back: {stored.failure}. {self._state_after(stored)}",
+            f"the change to {self._role} was rolled back: {stored.failure}. {self._state_after_rollback()}",
             hint=f"fix the cause, and run this command again. See {self._journal}",
         )
 
-    def _state_after(self, change: PendingChange) -> str:
+    def _state_after_rollback(self) -> str:
         """Wait for the restored service, and return a sentence about it."""
-        if not change.previous_command:
-            return f"polity left {', '.join(change.running)} running, and does not manage it"
         deadline = Deadline(self._timeout_s)
         while True:
             supervisor = look_at(self._tie)

@@ -1,26 +1,22 @@
 """Restores the previous definition of a service after a change has failed.
 
 The supervisor runs this as a separate process, so it also works after `polity service add` has exited.
+For a change that adopts running resources, see `failed_adoption.py`.
 """
 
 import os
-from contextlib import suppress
 
-from polity_cli.client.retirement import retire_if_last
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
-from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
-from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
-from polity_cli.units.setup import disk_fence, install, rivals, stopping, uninstall
+from polity_cli.units.setup import disk_fence, install, rivals, stopping
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.supervisor import line_change
@@ -43,6 +39,8 @@ def prepare(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> 
     supervisor = state_of(tie)
     earlier = pending_change.read(tie)
     if earlier is not None and supervisor.record.has_pending_change:
+        if earlier.adopted:  # only the command that began an adoption may undo it
+            return None
         # The current definition is unproven too, so the last one that worked remains the fallback.
         restarts = earlier.restarts or bool(plan.cause)
         change = earlier._replace(command=line.command, restarts=restarts, add_pid=os.getpid())
@@ -61,17 +59,22 @@ def roll_back(tie: ManagedService, failure: str) -> None:
         change = pending_change.read(tie)
         if change is None or change.command != tie.command() or not state_of(tie).record.is_rolling_back:
             return  # another command has changed or removed the service meanwhile
-        change = change._replace(failure=failure)
-        pending_change.write(tie, change._replace(rollback_error="the rollback was interrupted"))
-        try:
-            if change.previous_command:
-                _restore_definition(tie, change)
-            else:
-                _undo_adoption(tie, change)
-        except PolityError as error:
-            pending_change.write(tie, change._replace(rollback_error=str(error)))
-            raise
-        pending_change.write(tie, change)
+        if change.adopted:  # a supervisor of 0.4.0 asks for this too
+            pending_change.delete(tie)
+        else:
+            restore(tie, change, failure)
+
+
+def restore(tie: ManagedService, change: PendingChange, failure: str) -> None:
+    """Put the previous definition in force. The caller must hold `layout.changing`. Raises PolityError."""
+    change = change._replace(failure=failure)
+    pending_change.write(tie, change._replace(rollback_error="the rollback was interrupted"))
+    try:
+        _restore_definition(tie, change)
+    except PolityError as error:
+        pending_change.write(tie, change._replace(rollback_error=str(error)))
+        raise
+    pending_change.write(tie, change)
 
 
 def _restore_definition(tie: ManagedService, change: PendingChange) -> None:
@@ -80,11 +83,11 @@ def _restore_definition(tie: ManagedService, change: PendingChange) -> None:
     previous = line.definition(default_role=tie.stem)
     _check_still_available(tie, line, previous)
     if not change.restarts:
-        _stop_added_units(tie, change)
+        stop_added_units(tie, change)
     files = layout.plan(tie, layout.wanted_files(tie, line.command))
     install.add(tie, previous, files, ServicePlan(ApplyMethod.RELOAD, change.running, holds=True))
     if failed.fence == Fence.DISK and previous.fence != Fence.DISK:
-        _leave_disk_fence(line, previous)
+        leave_disk_fence(line, previous)
 
 
 def _check_still_available(tie: ManagedService, line: SupervisorCommand, previous: Definition) -> None:
@@ -99,36 +102,7 @@ def _check_still_available(tie: ManagedService, line: SupervisorCommand, previou
             disk_fence.admit(session.node, failed, previous)
 
 
-def _undo_adoption(tie: ManagedService, change: PendingChange) -> None:
-    """Leave the adopted units running as ordinary units, like `polity service remove --keep-running`."""
-    target = uninstall.Target.of(tie)
-    definition = target.definition
-    for unit, state in inspection.look(definition.units).items():
-        if unit in change.running and not is_running(state):
-            raise Unfit(f"{unit} is no longer running")
-    uninstall.check_can_let_go(target)
-    with session_for(target.line) as session:
-        uninstall.check_last_node(session, definition.role, Deadline(QUERY_TIMEOUT_S))
-    _stop_added_units(tie, change)
-    uninstall.let_go(tie)
-    # The supervisor must stop while its unit file still has KillMode=process, or systemd kills this process.
-    apply(FileChanges({}, layout.drop_ins_of(tie)))
-    systemd.systemctl("daemon-reload")
-    systemd.systemctl("stop", "--", tie.supervisor)
-    uninstall.remove(target, keeps_running=True)
-    for address in map(Address, definition.addresses):
-        if str(address) not in change.running:
-            address.remove()
-    uninstall.free_locks(target)
-    with suppress(PolityError), session_for(target.line) as session:  # status reports a role that is left
-        seats = int(target.line.value("max") or 1)
-        retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
-    if definition.fence == Fence.DISK:
-        _leave_disk_fence(target.line, definition)
-    uninstall.delete_tombstone(tie)
-
-
-def _stop_added_units(tie: ManagedService, change: PendingChange) -> None:
+def stop_added_units(tie: ManagedService, change: PendingChange) -> None:
     """Stop the units that the change added, except those that ran before it and still do."""
     units = []
     for unit, state in inspection.look(change.added_units).items():
@@ -144,6 +118,7 @@ def _stop_added_units(tie: ManagedService, change: PendingChange) -> None:
         logger.warning("%s did not stop cleanly: %s", added.text, left)
 
 
-def _leave_disk_fence(line: SupervisorCommand, definition: Definition) -> None:
+def leave_disk_fence(line: SupervisorCommand, definition: Definition) -> None:
+    """Remove the disk fence that a failed change has set up."""
     if news := disk_fence.leave(line, definition, had_fence=True):
         logger.warning("%s", news)

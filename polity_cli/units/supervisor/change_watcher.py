@@ -16,13 +16,17 @@ class ChangeWatcher:
         self._rollback: Future[None] | None = None
         self._facts: ChangeFacts | None = None
         if change := node.change:
-            self._facts = ChangeFacts(boottime_s(), tuple(change.added_units), change.must_stay_healthy)
+            self._facts = ChangeFacts(
+                boottime_s(), tuple(change.added_units), change.must_stay_healthy, bool(change.adopted)
+            )
 
     def facts(self) -> ChangeFacts | None:
         """Return the pending change, or None if the normal rules apply."""
         # A successful rollback replaces this program, so one that has returned has failed.
         if self._rollback is not None and self._rollback.done():
             return None
+        if self._facts is not None and self._facts.is_adoption:
+            return self._facts._replace(is_add_waiting=self._node.control.is_add_waiting())
         return self._facts
 
     def follow(self, decision: Decision) -> None:
@@ -30,11 +34,14 @@ class ChangeWatcher:
         node = self._node
         if self._facts is None or self._rollback is not None:
             return
-        if failure := decision.rolls_back:
-            logger.error("rolling back the change to %s: %s", node.job.role, failure)
-            self._facts = self._facts._replace(since_s=boottime_s(), failure=failure)
-            self._rollback = node.in_background("rollback", partial(node.control.roll_back, failure))
-        elif decision.keeps_change:
+        if decision.keeps_change:
             self._facts = None
             node.control.keep_change()
             node.waker.wake()
+        elif (failure := decision.rolls_back) and not self._facts.failure:
+            self._facts = self._facts._replace(since_s=boottime_s(), failure=failure)
+            if self._facts.is_adoption:
+                logger.error("the adoption of %s has failed: %s", node.job.role, failure)
+            else:
+                logger.error("rolling back the change to %s: %s", node.job.role, failure)
+                self._rollback = node.in_background("rollback", partial(node.control.roll_back, failure))

@@ -108,13 +108,17 @@ class Control:
             return None
         return change
 
+    def is_add_waiting(self) -> bool:
+        """Return whether the `polity service add` of the pending change is still running."""
+        return pending_change.is_add_waiting(self._tie)
+
     def keep_change(self) -> None:
         """Make the pending change final, unless a later one has taken its place."""
         if self.own_change() is not None:
             pending_change.delete(self._tie)
 
     def roll_back(self, failure: str) -> None:
-        """Run the rollback, and wait for it. If it succeeds, it replaces or stops this program."""
+        """Run the rollback, and wait for it. If it succeeds, it replaces this program."""
         program = SupervisorCommand.of(self._tie.command()).program or self._line.program
         command = [*program, "service", "roll-back", "--", self._tie.supervisor, failure.replace("\0", "")]
         try:

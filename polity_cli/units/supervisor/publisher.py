@@ -203,6 +203,7 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "blocks_starts": is_pinned and decision.state.blocks_starts,
         "started_by": (),
         "left_stopped": (),
+        "is_provisional": facts.change is not None and facts.change.is_adoption,
     }
     if (
         decision.state.mode is Mode.RUNNING
@@ -229,6 +230,7 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
     seat = facts.role.lease.seat if facts.role.lease else 1
     showing = decision.showing
     last = last or Record(mode)
+    change_failure = decision.rolls_back or (facts.change.failure if facts.change else "")
     record = Record(
         mode,
         showing.text,
@@ -239,7 +241,8 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
         failed_s=last.failed_s,
         awaits_retry=facts.role.awaits_retry,
         has_pending_change=facts.change is not None,
-        is_rolling_back=bool(decision.rolls_back or (facts.change and facts.change.failure)),
+        is_rolling_back=bool(change_failure),
+        change_failure=change_failure,
     )
     if mode in _AT_WORK:
         return record._replace(

@@ -63,6 +63,8 @@ class Record(NamedTuple):
     """Whether the role is vacant, and this node only waits out the delay after a failed start."""
     has_pending_change: bool = False
     is_rolling_back: bool = False
+    change_failure: str = ""
+    """The reason for that rollback."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()

@@ -2,6 +2,9 @@
 
 While a change is pending, a failed unit or health check causes a rollback instead of a failover. Nothing else
 is suspended: a lost lease, a fault of the fence or storage, and a shutdown still stop the service at once.
+
+The supervisor never undoes an adoption. It only waits for `polity service add` to do that, and the adoption
+is final once that command has exited.
 """
 
 from math import inf
@@ -55,6 +58,8 @@ def with_verdict(decision: Decision, facts: Facts) -> Decision:
     """Add to the decision of any mode whether the pending change is now kept or rolled back."""
     change = facts.change
     state = decision.state
+    if change is not None and change.is_adoption and _is_adoption_final(state.mode, facts):
+        return decision._replace(keeps_change=True)
     if change is None or change.failure or decision.rolls_back:
         return decision
     if state.mode in (Mode.ADOPTING, Mode.AWAITING_LOCK):
@@ -70,3 +75,14 @@ def with_verdict(decision: Decision, facts: Facts) -> Decision:
     if up_s < STEADY_S:
         return decision.waking_by(facts.now_s + max(STEADY_S - up_s, _SHORTEST_SLEEP_S))
     return decision._replace(keeps_change=True)
+
+
+def _is_adoption_final(mode: Mode, facts: Facts) -> bool:
+    """Return whether `polity service add` can no longer undo the pending adoption."""
+    assert facts.change is not None
+    if mode in (Mode.LET_GO, Mode.ENDED):  # other nodes must keep waiting, even if the undo is killed
+        return False
+    if mode not in (Mode.ADOPTING, Mode.AWAITING_LOCK, Mode.RUNNING):
+        return True
+    is_overdue = bool(facts.change.failure) and not is_rolling_back(facts)
+    return is_overdue or not facts.change.is_add_waiting

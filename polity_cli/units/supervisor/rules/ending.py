@@ -256,6 +256,8 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     """Release lock and role, and leave the resources running until `polity service remove` finishes."""
     text = f"has let go of {facts.definition.text}, which keeps running"
     why = "`polity service remove --keep-running` has not finished"
+    if facts.change is not None and facts.change.is_adoption:
+        why = "the service runs unmanaged there, because `polity service add` is undoing its adoption"
     resting = Decision(
         state, SupervisorStatus(text, Phase.UNFIT, why, INFO), NO_TIMERS, ResourceRequest(ResourceGoal.LET_GO)
     )

@@ -112,6 +112,9 @@ class ChangeFacts(NamedTuple):
     """When the change took effect or, after a `failure`, when its rollback began."""
     added_units: tuple[str, ...]
     must_stay_healthy: bool
+    is_adoption: bool = False
+    """Whether a rollback would leave resources running unmanaged, so that only `add` may carry it out."""
+    is_add_waiting: bool = False
     failure: str = ""
 
 
