@@ -7,6 +7,7 @@
 | `draws` | chooses the next step |
 | `procedures` | chooses the steps of a rename, a rescue and the like |
 | `data_procedures` | chooses the steps of a long job, a cold backup, a restore and a full disk |
+| `failing_changes` | chooses the steps of an adoption or a change that fails |
 | `healing` | chooses the steps that bring all work back |
 | `stage` | sets the hosts up, and carries actions out |
 | `units`, `workload` | the servers and jobs, which write continuously |

@@ -2,6 +2,7 @@
 
 from tests.hosts.outages.steps import Action, Result
 from tests.hosts.outages.view import COLD, POOL, ROLES, SECOND_SEAT, Line, View
+from tests.hosts.outages.workload import LATE
 
 OUTAGES = ("cut", "cut unseen", "pull plug", "shut down", "reboot", "reset")
 _PLANNED = ("stop", "restart", "start job", "shut down", "reboot", "shut down site")
@@ -116,6 +117,7 @@ def _can_adopt(action: Action, before: View) -> bool:
         and action.node not in before.marked("drained")
         and action.role not in before.marked("paused")
         and not machine.broken & action.line.members
+        and machine.planned_failure != LATE
     )
 
 

@@ -15,6 +15,7 @@ from tests.hosts.outages.view import (
     ADDRESSES,
     COLD,
     ELECTED,
+    EXTRA,
     JOBS,
     JOBS_WITH_DB,
     LOCK,
@@ -526,7 +527,9 @@ class Draw:
         for node in self._view.on:
             if self._view.machines[node].broken:
                 return shell("repair", node, "rm /var/broken-*")
-        return shell("break", self._node(), f"touch /var/broken-{self._one(SERVICES)}")
+        node = self._node()
+        unit = self._one(unit for unit in SERVICES if unit != EXTRA)
+        return shell("break", node, f"touch /var/broken-{unit}")
 
     def _outage(self) -> Action:
         if not self._view.has_quorum or not self._view.do_all_vote:

@@ -9,6 +9,7 @@ O6  After all faults have ended, the hints bring all work back.
 O7  No command and no unit prints a traceback.
 O8  Once faults end, each service that has an eligible node returns before the operator follows any hint.
 O9  A server that fails its health checks is gone in bounded time, and status reports a full disk.
+O10 `service add` leaves a resource running unmanaged only if it fails, and reports that.
 
 `writes.py` has the claims about data.
 """
@@ -53,6 +54,7 @@ def judge_step(results: list[Result], before: View, after: View) -> Iterator[str
     yield from _broken_promises(effective, before, after)
     yield from _unasked_changes(effective, before, after)
     yield from _wrong_drop_ins(after)
+    yield from _silently_unmanaged(effective, after)
     for result in results:
         if result.action.verb in ("hang", "fill disk") and result.exit_code != 0:
             yield f"O9: {result.action.target} is unhealthy on {result.action.node}, but keeps running"
@@ -166,6 +168,15 @@ def _settings(view: View) -> dict:
         settings |= {("job", f"{role} on {node}"): line for role, line in machine.jobs.items()}
         settings |= {("option", f"{setting_of(option)} on {node}"): option for option in machine.options}
     return settings
+
+
+def _silently_unmanaged(effective: list[Result], after: View) -> Iterator[str]:
+    if any("--keep-running" in result.action.words for result in effective):
+        return
+    for action, exit_code, output, *_ in effective:
+        if action.verb == "service add" and (exit_code == 0 or "does not manage it" not in output):
+            for member in sorted(action.line.members & after.machines[action.node].loose):
+                yield f"O10: {member} runs unmanaged on {action.node}, but `add` has not reported that"
 
 
 def _wrong_drop_ins(view: View) -> Iterator[str]:

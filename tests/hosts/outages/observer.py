@@ -19,7 +19,7 @@ from tests.hosts.outages.view import (
     Line,
     Machine,
 )
-from tests.hosts.outages.workload import LONG_JOB_FLAG, SHARED
+from tests.hosts.outages.workload import FAILURE_FLAG, LONG_JOB_FLAG, SHARED
 from tests.hosts.outages.writes import Write, WriteChecker
 
 _LOOK_S = 0.1
@@ -77,6 +77,7 @@ def machine_of(host: Host) -> Machine:
             unit for unit in servers if read(f"/proc/{running[unit]}/comm") != "serving\n"
         ),
         is_disk_full=Path(f"{root}{SHARED_DISK}/ballast").exists(),
+        planned_failure=read(f"{root}{FAILURE_FLAG}"),
     )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 
 from tests.hosts.outages.data_procedures import DataProcedures, database_node
 from tests.hosts.outages.draws import draw_manner, draw_step, service_add, supervisor_of
+from tests.hosts.outages.failing_changes import FailingChanges, changeable_roles
 from tests.hosts.outages.steps import SHORT_TIMEOUT_S, TIMEOUT_S, Action, Step, polity, set_up_again, shell
 from tests.hosts.outages.view import NODES, OTHER_NAME, SERF_PORT, UNITS, Line, View, serf_address
 
@@ -19,6 +20,11 @@ def draw_steps(rng: random.Random, see: Callable[[], View]) -> Iterator[Step]:
             [data.long_job, data.cold_backup, data.restore, data.full_disk], [4, 2, 2, 2]
         )
         for action in procedure():
+            yield Step((action,))
+        return
+    if rng.random() < 0.1 and changeable_roles(see()):
+        changes = FailingChanges(rng, see)
+        for action in rng.choice([changes.adoption, changes.change])():
             yield Step((action,))
         return
     if rng.random() < 0.93 or not see().can_spare_a_voter:

@@ -4,6 +4,7 @@ from collections import Counter
 
 from tests.hosts.outages.steps import Action, Result
 from tests.hosts.outages.view import COLD, ELECTED, JOBS_WITH_DB, MOUNT, POOL, ROLES, View
+from tests.hosts.outages.workload import LATE
 
 _HTTP_PORT = 7380
 _EPOCHS_OF_A_CHANGE = 2
@@ -98,7 +99,10 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
 
 def _is_added(action: Action, before: View, after: View) -> bool:
     here = after.machines[action.node]
-    dropped = before.machines[action.node].members(action.role) - action.line.members
+    earlier = before.machines[action.node]
+    if earlier.planned_failure == LATE and action.role in earlier.ties:  # the supervisor rolls it back
+        return here.ties.get(action.role) == earlier.ties[action.role]
+    dropped = earlier.members(action.role) - action.line.members
     if here.ties.get(action.role) != action.line or dropped & here.loose:
         return False
     if action.target in here.ties:

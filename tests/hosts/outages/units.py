@@ -6,6 +6,7 @@
 | `web` | exits with status 143 after SIGTERM, is enabled |
 | `cache` | ignores SIGTERM, so systemd has to kill it |
 | `pool` | starts slowly |
+| `extra` | fails to start once, when the operator has planned that |
 | `app` | is not managed by polity, and pulls in `db` with `Wants=` |
 """
 

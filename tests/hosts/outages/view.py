@@ -4,7 +4,9 @@ from typing import NamedTuple
 
 NODES = ("db1", "db2", "db3")
 MOUNT = "var-data.mount"
-SERVICES = ("web.service", "cache.service", "db.service", "pool.service")
+EXTRA = "extra.service"
+"""The unit that `failing_changes.py` adds to a group."""
+SERVICES = ("web.service", "cache.service", "db.service", "pool.service", EXTRA)
 UNITS = {
     "web": [("web.service",), ("web.service", "cache.service"), ("cache.service", "web.service")],
     "cache": [("cache.service",)],
@@ -101,6 +103,8 @@ class Machine(NamedTuple):
     in_transition: frozenset[str] = frozenset()
     """The running services that are still starting, or already saving their data."""
     is_disk_full: bool = False
+    planned_failure: str = ""
+    """The content of `workload.FAILURE_FLAG`."""
 
     def members(self, role: str) -> set[str]:
         return self.ties.get(role, Line()).members

@@ -23,6 +23,10 @@ LONG_JOB_FLAG = "/run/long-job"
 """Backup jobs keep running while this file exists, for up to `_LONG_JOB_S`."""
 LARGE_DATA_FLAG = "/run/large-data"
 """While this file exists, a server's final save takes longer than its lease."""
+FAILURE_FLAG = "/run/planned-failure"
+"""Makes the next start of `extra` fail: at once if it contains EARLY, or after `service add` has exited."""
+EARLY = "early"
+LATE = "late"
 RECORD_BYTES = 64
 """A divisor of the page size, so that a full disk never stores half a record."""
 
@@ -30,7 +34,7 @@ _DATA_FOLDER = "/var/data"
 _MOUNT_DROP_IN = "/etc/systemd/system/var-data.mount.d/zz-polity.conf"
 _WRITE_INTERVAL_S = 0.1
 _START_S = {"db": 1.5, "pool": 1.0}
-_SAVE_S = {"db": 2.0, "web": 0.3, "pool": 0.3}
+_SAVE_S = {"db": 2.0, "web": 0.3, "pool": 0.3, "extra": 0.3}
 _LARGE_SAVE_S = 15.0
 _SHORT_JOB_S = 1.0
 _LONG_JOB_S = 25.0
@@ -76,6 +80,9 @@ def serve(name: str, port: int) -> int:
     received = _record_signals(signal.SIGTERM, signal.SIGUSR1)
     if name == "cache":
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    if name == "extra" and os.path.exists(FAILURE_FLAG):
+        _await_planned_failure()
+        return 1
     writer = Writer(name)
     if not writer.write():
         return 1
@@ -116,6 +123,14 @@ def run_job(name: str, *, restarts_server: bool) -> int:
         os.system("systemctl start db")
     _append("/var/job-runs", name)
     return 0
+
+
+def _await_planned_failure() -> None:
+    with open(FAILURE_FLAG) as file:
+        is_late = file.read() == LATE
+    os.unlink(FAILURE_FLAG)
+    while is_late and os.system("grep -aqs 'polity.service.ad[d]' /proc/[0-9]*/cmdline") == 0:
+        time.sleep(1)
 
 
 def _answer_check(listener: socket.socket, is_healthy: bool) -> None:
