@@ -60,8 +60,7 @@ class PendingChange(NamedTuple):
         """Whether the health check has no reason to fail, because nothing that it tests is starting."""
         if self.restarts or not self.previous_command:
             return False
-        is_same_check = self.line.value("health-cmd") == self.previous_line.value("health-cmd")
-        return is_same_check or not self.added_units
+        return all(unit in self.running for unit in self.added_units)
 
     def leads_to(self, line: SupervisorCommand) -> bool:
         """Return whether `line` is the new definition. A process may know its program by another path."""
