@@ -11,7 +11,7 @@ SHORTEST_LEASE_S = 3
 SHUTDOWN_STOP_S = 600.0
 """The stop timeout during a system shutdown, for a unit that has none of its own."""
 FAILED_STOP_S = 60.0
-"""After a failure, this is the stop timeout of a unit that has none, unless --stop-timeout is given."""
+"""The stop timeout of a unit that has none and may itself have failed, unless --stop-timeout is given."""
 
 
 def is_mount(unit: str) -> bool:

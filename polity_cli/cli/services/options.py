@@ -93,7 +93,7 @@ def with_tie(function: Function) -> Function:
             metavar="SECONDS",
             callback=above_zero,
             help="How long a stop may take before SIGKILL, while there is a quorum [default: each unit's "
-            "TimeoutStopSec=; after a failure, 60 seconds for a unit that has none].",
+            "TimeoutStopSec=; 60 seconds for a failed unit that has none].",
         ),
         click.option(
             "--restarts",

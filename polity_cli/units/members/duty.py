@@ -52,6 +52,8 @@ class ResourceRequest(NamedTuple):
     kills: bool = False
     default_timeout_s: float = inf
     """The stop timeout for each service that has none of its own."""
+    failed_units: frozenset[str] = frozenset()
+    """The services whose default is at most `FAILED_STOP_S`."""
 
 
 class StopFacts(NamedTuple):

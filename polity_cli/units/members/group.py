@@ -193,6 +193,7 @@ class Group:
             self._wait_for_starts,
             is_sick=shift.wish.is_sick,
             default_timeout_s=shift.wish.default_timeout_s,
+            failed_units=shift.wish.failed_units,
             on_first_states=note_last_states if ends_term else None,
         )
         shift.removal.gone.add_done_callback(self._wake)

@@ -15,7 +15,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.definition import is_mount
+from polity_cli.units.definition import FAILED_STOP_S, is_mount
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.parts import parts_of
@@ -43,7 +43,8 @@ class Removal:
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
-    `default_timeout_s` is the stop timeout for each service that has none of its own.
+    `default_timeout_s` is the stop timeout for each service that has none of its own. For `failed_units` it is
+    `FAILED_STOP_S` instead.
     `on_first_states` gets the states before any of them is this stop's doing.
     """
 
@@ -54,6 +55,7 @@ class Removal:
         *,
         is_sick: bool = False,
         default_timeout_s: float = inf,
+        failed_units: frozenset[str] = frozenset(),
         on_first_states: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
         self.left = f"{UNCHECKED} anything yet"
@@ -61,6 +63,7 @@ class Removal:
         self._on_first_states = on_first_states
         self._role = members.definition.role
         self._default_timeout_s = default_timeout_s
+        self._failed_units = failed_units
         self._stopping_since_s: dict[str, float] = {}
         self._last_stopping_s = monotonic()
         """When any of the units was last seen to be shutting down."""
@@ -239,15 +242,17 @@ class Removal:
                 continue
             self._last_stopping_s = now_s
             stopping_s = now_s - self._stopping_since_s.setdefault(name, min(now_s, stop_began_s(state)))
-            if has_no_stop_timeout(state) and stopping_s >= self._default_timeout_s:
+            timeout_s = FAILED_STOP_S if name in self._failed_units else self._default_timeout_s
+            if has_no_stop_timeout(state) and stopping_s >= timeout_s:
                 if name not in self._steps.overdue:
-                    logger.warning("%s did not stop within %g s. Killing it", name, self._default_timeout_s)
+                    logger.warning("%s did not stop within %g s. Killing it", name, timeout_s)
                 self._steps.overdue.add(name)
                 self._steps.killed.update(self._members.kill([name]))
 
     def _remove(self, name: str, state: State) -> str:
         # systemd first stops the units that depend on this one, and those may have no timeout either.
-        if not is_mount(name) and monotonic() >= self._last_stopping_s + self._default_timeout_s:
+        wait_s = FAILED_STOP_S if self._failed_units else self._default_timeout_s
+        if not is_mount(name) and monotonic() >= self._last_stopping_s + wait_s:
             self._steps.unordered.add(name)
         return self._members.kind(name, state).remove(self._members, state, self._steps)
 

@@ -37,7 +37,10 @@ def _after_failure(definition: Definition, states: Mapping[str, State]) -> Itera
     for unit, state in states.items():
         limit = state["TimeoutStopUSec"]
         if has_no_stop_timeout(state):
-            yield f"after a failure, polity kills {unit} if it has not stopped within {FAILED_STOP_S:g} s"
+            yield (
+                f"after a failure of {unit}, its disk or the health check, "
+                f"polity kills {unit} if it has not stopped within {FAILED_STOP_S:g} s"
+            )
         elif seconds_in(limit) > _LONG_STOP_S:
             yield (
                 f"if {unit} fails and does not stop, a failover could wait {limit}. "

@@ -48,6 +48,8 @@ class Stopping(NamedTuple):
     is_for_order: bool = False
     is_planned: bool = False
     """Whether the health checks failed during a `systemctl stop` or `systemctl restart`."""
+    failed_units: frozenset[str] = frozenset()
+    """The units to which a failure is confined. If this is empty, any of them may have failed."""
 
 
 class RuleState(NamedTuple):

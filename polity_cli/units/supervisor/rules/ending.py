@@ -72,13 +72,20 @@ def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_STAR
     )
 
 
-def fail(state: RuleState, facts: Facts, why: str) -> Transition:
+def fail(state: RuleState, facts: Facts, why: str, failed_units: frozenset[str] = frozenset()) -> Transition:
     role, _ = facts.leases
     remark = LogLine(ERROR, f"{role.tenure.holder} is releasing {role.text}: {why}")
-    return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark)
+    return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark, failed_units=failed_units)
 
 
-def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: LogLine) -> Transition:
+def stop_work(
+    state: RuleState,
+    facts: Facts,
+    ended: Ended,
+    why: str,
+    *remarks: LogLine,
+    failed_units: frozenset[str] = frozenset(),
+) -> Transition:
     """Begin to stop the service, which ends the term.
 
     The work lock keeps other supervisors waiting, so the units get their own stop timeouts. However, a plain
@@ -89,16 +96,18 @@ def stop_work(state: RuleState, facts: Facts, ended: Ended, why: str, *remarks: 
     has_own_time = keeps_pin or not facts.definition.is_plain
     was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
     snapshot = facts.members.snapshot
+    has_only_follower_failed = bool(failed_units) and failed_units.isdisjoint(facts.definition.units)
     stopping = Stopping(
         ended,
         began_s=facts.now_s,
         kill_at_s=facts.now_s + facts.definition.patience_s if has_own_time else role.covered_until_s,
-        may_last=not (has_own_time or ended.unhealthy),
+        may_last=not has_own_time and (has_only_follower_failed or not ended.unhealthy),
         is_sick=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
         is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_LINE,
         is_planned=bool(facts.role.unhealthy) and snapshot is not None and snapshot.has_planned_stop,
+        failed_units=failed_units,
     )
     progress = (
         state.progress if state.mode is Mode.RUNNING else StartProgress()
@@ -195,6 +204,9 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
             hurries=hurries,
             kills=now_s >= kill_at_s,
             default_timeout_s=_default_timeout_s(state, facts),
+            failed_units=state.stopping.failed_units
+            if facts.definition.stop_timeout_s is None
+            else frozenset(),
         ),
         wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
     )
@@ -209,7 +221,7 @@ def _default_timeout_s(state: RuleState, facts: Facts) -> float:
     """Return the stop timeout for units without one. A failed server may never manage to shut down."""
     if facts.definition.stop_timeout_s is not None:
         return inf
-    if state.stopping.ended.unhealthy and not state.stopping.is_planned:
+    if state.stopping.ended.unhealthy and not (state.stopping.is_planned or state.stopping.failed_units):
         return FAILED_STOP_S
     return SHUTDOWN_STOP_S if facts.shutdown is ShutdownNotice.NODE else inf
 

@@ -75,8 +75,9 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     if step.end is not None and step.end.ending is UnitEnding.STOPPED:
         return ending.stop_work(state, facts, ending.ASKED, "an operator stopped a unit")
     if step.end is not None:
+        failed_units = _failed_units(step.end.unit, state.readiness, facts)
         state = state._replace(readiness=_readiness(state.readiness, step, facts))
-        return ending.fail(state, facts, step.end.why)
+        return ending.fail(state, facts, step.end.why, failed_units)
     # When its own node shuts down, systemd stops the service, in order with the other units.
     if facts.shutdown is ShutdownNotice.QUORUM:
         why = facts.shutdown.text
@@ -141,6 +142,16 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     if role.other_tenure and not role.other_tenure.is_paused:
         decision = decision.with_errand(BackgroundTask.REGAIN_ROLE)
     return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
+
+
+def _failed_units(unit: str, readiness: Readiness, facts: Facts) -> frozenset[str]:
+    """Return the units that share the failure of `unit`, or none if the whole group may have failed."""
+    snapshot = facts.members.snapshot
+    assert snapshot is not None
+    was_getting_sick = facts.checks.failures > 0 and readiness.passed_s >= readiness.changed_s
+    if was_getting_sick or unit in facts.definition.disk_layers:
+        return frozenset()
+    return frozenset({unit, *snapshot.failed_needs, *filter(snapshot.has_crashed, snapshot.states)})
 
 
 def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:
