@@ -1,7 +1,11 @@
 """`polity service add` with systemd: it reports what it has observed, and rolls back a change that fails."""
 
+import os
+import signal
+
 import pytest
 
+from polity_cli.system import processes
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
 from tests.support.releases import LATEST, exported
@@ -18,6 +22,12 @@ def site(new_site):
     set_up(made)
     install(made, "dies.service", DIES)
     return made
+
+
+@pytest.fixture(scope="module")
+def release(site):
+    """The source of the latest release."""
+    return exported(LATEST, site.shared)
 
 
 @pytest.fixture
@@ -145,11 +155,159 @@ def test_a_failed_adoption_leaves_the_database_running(db1, name):
     assert answer(db1, "status")["work"]["problems"] == []
 
 
+def begin_adoption(site, name, timeout_s=120, variables=()):
+    """Start an `add` on db1, and return it once it waits for a second unit. `end_start` ends that wait."""
+    db1 = site["db1"]
+    install(site, f"{name}-pool.service", WAITS)
+    db1.do(f"systemctl start {name}")
+    command = db1.start([*variables, *add_with_pool(name, timeout_s)])
+    wait_for(lambda: db1.property(f"{name}-pool", "ActiveState") == "activating", 90, "the second unit")
+    return command
+
+
+def add_with_pool(name, timeout_s=120):
+    return f"polity service add {name} {name}-pool --role {name} --timeout {timeout_s}".split()
+
+
+def end_start(host, name, exit_code):
+    host.do(f"echo {exit_code} >/run/{name}-pool.code")
+
+
+def read_until(command, words):
+    assert any(words in line for line in command.stdout), f"the command exited without printing {words!r}"
+
+
+def send_signal(command, number):
+    for child in processes.children(command.pid):
+        os.killpg(child, number)
+
+
+def finish(command):
+    with command:
+        output = command.stdout.read()
+    return command.returncode, output
+
+
+def check_fails_as_a_managed_service(host, name, process):
+    wait_for(lambda: host.property(name, "MainPID") != process, 90, "the stop of the adopted unit")
+    assert "zz-polity.conf" in host.do(f"systemctl cat {name}")
+
+
+def test_an_adoption_stays_managed_once_add_has_exited(site, db1, name):
+    exit_code, output = finish(begin_adoption(site, name, timeout_s=4))
+    assert (exit_code, "It stays managed" in output) == (0, True), output
+    process = pid(db1, name)
+    end_start(db1, name, 1)
+    check_fails_as_a_managed_service(db1, name, process)
+
+
 @pytest.mark.release
-def test_a_service_of_the_latest_release_is_protected_too(site, db1, name):
-    source = exported(LATEST, site.shared)
+def test_a_repeated_add_does_not_undo_the_adoption(site, db1, name):
+    first = begin_adoption(site, name)
+    process = pid(db1, name)
+    assert "rolls this change back" not in finish(db1.start(add_with_pool(name, 8)))[1]
+    end_start(db1, name, 1)
+    assert "does not start on db1" in finish(first)[1]
+    check_fails_as_a_managed_service(db1, name, process)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_an_undo_that_is_interrupted_before_its_warning_leaves_the_service_managed(site, db1, name, number):
+    db1.do(f"rm -f /run/{name}-pool.code")
+    failures = db1.log().count("the adoption of")
+    command = begin_adoption(site, name)
+    process = pid(db1, name)
+    end_start(db1, name, 1)
+    wait_for(lambda: db1.log().count("the adoption of") > failures, 60, "the failure")
+    send_signal(command, number)
+    assert "undoing" not in finish(command)[1]
+    check_fails_as_a_managed_service(db1, name, process)
+
+
+@pytest.mark.release
+def test_an_undo_reports_its_result_despite_ctrl_c_and_a_simultaneous_add_is_refused(site, db1, name):
+    command = begin_adoption(site, name)
+    process = pid(db1, name)
+    standby = site["db2"].start(add_with_pool(name))
+    read_until(standby, "waiting for `polity service add` on db1")
+    end_start(db1, name, 1)
+    read_until(command, "undoing the adoption")
+    send_signal(command, signal.SIGINT)
+
+    exit_code, output = finish(command)
+    assert exit_code == 8, output
+    assert f"{name}.service now runs unmanaged" in output
+    assert "Do not add it on another node" in output
+    exit_code, output = finish(standby)
+    assert (exit_code, "db1 has undone its adoption" in output) == (8, True), output
+    assert (active(site, name), pid(db1, name)) == ([db1], process)
+
+
+@pytest.mark.release
+def test_a_killed_undo_shows_in_status_and_add_adopts_again(site, db1, name):
+    meddler = '#!/bin/sh\ntest $1 != disable || kill -KILL $PPID $$\nexec /bin/systemctl "$@"\n'
+    db1.install("/usr/local/meddling/systemctl", meddler, mode=0o755)
+    path = db1.do("echo PATH=/usr/local/meddling:$PATH").strip()
+    command = begin_adoption(site, name, variables=[path])
+    process = pid(db1, name)
+    end_start(db1, name, 1)
+    assert f"Do not add {name} on another node" in finish(command)[1]
+    assert wait_for_problem(site, "runs unmanaged") == 3
+
+    standby = site["db2"].start(add_with_pool(name))
+    read_until(standby, "waiting for `polity service add` on db1")
+    end_start(db1, name, 0)
+    assert finish(db1.start(add_with_pool(name)))[0] == 0
+    assert finish(standby)[0] == 0
+    assert (active(site, name), pid(db1, name)) == ([db1], process)
+
+
+@pytest.mark.release
+def test_an_adoption_is_not_undone_once_the_latest_release_has_added_a_standby(site, db1, name, release):
+    source = f"PYTHONPATH={release}"
+    command = begin_adoption(site, name)
+    assert finish(site["db2"].start([source, *add_with_pool(name)]))[0] == 0
+    end_start(db1, name, 1)
+    assert "It stays managed" in finish(command)[1]
+    wait_for(lambda: active(site, name) == [site["db2"]], 90, "an ordinary failover")
+
+
+@pytest.mark.release
+def test_a_supervisor_of_the_latest_release_undoes_no_adoption_after_an_upgrade(site, db1, name, release):
+    link = site.shared / "before-upgrade"
+    link.symlink_to(release)
+    variable = f"PYTHONPATH={link}"
+    drop_in = f"{UNITS}/polity-service@{name}-pool.service.d/old.conf"
+    db1.install(drop_in, f"[Service]\nEnvironment={variable}\n")
+    assert finish(begin_adoption(site, name, 4, [variable]))[0] == 0
+    process = pid(db1, name)
+    link.unlink()
+    end_start(db1, name, 1)
+    check_fails_as_a_managed_service(db1, name, process)
+    assert f"rolling back the change to {name}" in db1.log()
+
+
+@pytest.mark.release
+def test_a_running_unit_that_is_appended_is_adopted_too(site, db1, name):
+    install(site, "api.service", SLEEPS)
+    install(site, f"{name}-pool.service", WAITS)
+    db1.do(f"polity service add {name} --timeout 40; systemctl start api")
+    before = state(db1, name)
+    process = pid(db1, "api")
+    add = f"service add --role {name} {name} api"
+    assert "api.service now runs unmanaged" in error_of(db1, f"{add} dies --timeout 40")
+    assert (state(db1, name), pid(db1, "api")) == (before, process)
+
+    assert "It stays managed" in db1.do(f"polity {add} {name}-pool --timeout 4")
+    end_start(db1, name, 1)
+    check_fails_as_a_managed_service(db1, "api", process)
+
+
+@pytest.mark.release
+def test_a_service_of_the_latest_release_is_protected_too(site, db1, name, release):
     link = site.shared / "installed"
-    link.symlink_to(source)
+    link.symlink_to(release)
     variable = "PYTHONPATH=/run/shared/installed"
     db1.install(f"{UNITS}/polity-service@{name}.service.d/old.conf", f"[Service]\nEnvironment={variable}\n")
     db1.do(f"{variable} polity service add {name} --timeout 40")

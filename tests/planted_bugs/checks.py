@@ -21,7 +21,7 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
-from tests.simulation.runs import double_mounts, reserved, stops, ties
+from tests.simulation.runs import double_mounts, reserved, rollbacks, stops, ties
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
@@ -174,6 +174,13 @@ class StopRuns(Runs):
 
     def play(self) -> None:
         stops.play(self.schedule)
+
+
+class RollbackRuns(Runs):
+    """Simulates a script in which a running service is adopted or changed."""
+
+    def play(self) -> None:
+        rollbacks.play(self.schedule)
 
 
 class DoubleMountRuns(Runs):

@@ -9,14 +9,17 @@ from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.login_sessions import LeftoverWorkers
 from polity_cli.units.members.snapshot import UnitSnapshot
+from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.setup import failed_adoption
 from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules
-from tests.planted_bugs.checks import RandomTies, StopRuns
+from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules, working
+from tests.planted_bugs.checks import RandomTies, RollbackRuns, StopRuns
 from tests.planted_bugs.decisions import alter_decisions, alter_facts
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs import stops
 from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs
+from tests.simulation.runs.rollbacks import draw_early_failure, draw_late_failure, draw_warm_up
 from tests.simulation.runs.ties import draw_change
 
 
@@ -92,6 +95,26 @@ def a_rollback_counts_as_a_stop_by_hand(patch):
     patch.setattr(changes, "step_during_rollback", lambda progress, _: starts.StartStep(progress))
 
 
+@bug(RollbackRuns(draw_late_failure(0), "G10"))
+def the_supervisor_undoes_an_adoption(patch):
+    patch.setattr(PendingChange, "adopted", [])
+
+
+@bug(RollbackRuns(draw_late_failure(0), "N1"))
+def an_adoption_stays_pending_without_its_command(patch):
+    patch.setattr(changes, "_is_adoption_final", lambda *_: False)
+
+
+@bug(RollbackRuns(draw_early_failure(1), "G1"))
+def a_standby_is_added_during_an_undo(patch):
+    patch.setattr(failed_adoption, "_wait_for_node", lambda *_: None)
+
+
+@bug(RollbackRuns(draw_warm_up(0), "N2"))
+def a_rollback_ignores_the_start_period(patch):
+    patch.setattr(PendingChange, "must_stay_healthy", True)
+
+
 @bug(RandomTies("G5", draw=draw_backups))
 def a_cold_backup_moves_the_role(patch):
     patch.setattr(starts, "is_stopped_for_job", lambda *_: False)
@@ -105,6 +128,21 @@ def a_short_job_leaves_no_trace(patch):
 @bug(StopRuns(stops.draw_failure(0), "K1"))
 def a_failed_service_may_stop_for_ever(patch):
     patch.setattr(ending, "FAILED_STOP_S", inf)
+
+
+@bug(StopRuns(stops.draw_crash_of_another_unit(0), "K2"))
+def a_crash_shortens_the_stop_of_every_unit(patch):
+    patch.setattr(working, "_failed_units", lambda *_: frozenset())
+
+
+@bug(StopRuns(stops.draw_shared_failure(0), "K1"))
+def only_the_first_unit_to_exit_counts_as_failed(patch):
+    patch.setattr(working, "_failed_units", lambda unit, *_: frozenset({unit}))
+
+
+@bug(StopRuns(stops.draw_crash_of_a_needed_unit(0), "K1"))
+def a_unit_that_needs_a_crashed_one_may_stop_for_ever(patch):
+    patch.setattr(removal, "FAILED_STOP_S", inf)
 
 
 @bug(StopRuns(stops.draw_planned_stop(0), "K2"))

@@ -43,8 +43,8 @@ class Removal:
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
     `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
-    `default_timeout_s` is the stop timeout for each service that has none of its own. For `failed_units` it is
-    `FAILED_STOP_S` instead.
+    `default_timeout_s` is the stop timeout for each service that has none of its own. For `failed_units`
+    it is `FAILED_STOP_S` instead.
     `on_first_states` gets the states before any of them is this stop's doing.
     """
 

@@ -42,6 +42,17 @@ class UnitSnapshot(NamedTuple):
         state = self.states[unit]
         return awaits_restart(state) or is_dying(state) or bool(self.sights[unit].lost)
 
+    def affected_by_failure(self, unit: str) -> frozenset[str]:
+        """Return a failed unit, any others that have crashed, and the units that cannot work without them."""
+        affected: set[str] = set()
+        found = {unit, *self.failed_needs, *filter(self.has_crashed, self.states)}
+        while found != affected:
+            affected = set(found)
+            for name, state in self.states.items():
+                if affected.intersection(related(state, "Requires", "BindsTo")):
+                    found.add(name)
+        return frozenset(affected)
+
     def has_dropped_out(self, follower: str, leader: str) -> bool:
         """Return whether a follower that should last has run since its leader's start, and runs no longer."""
         state = self.states[follower]

@@ -47,7 +47,7 @@ def undo(tie: ManagedService, change: PendingChange, failure: str, announce: Cal
         except PolityError as error:
             return (
                 f"the definition of {role} was saved, but the service failed: {failure}. It stays managed, "
-                f"so polity stops it and tries again. The adoption was not undone: {error}"
+                f"and will be stopped if it keeps failing. The adoption was not undone: {error}"
             )
         announce(f"undoing the adoption of {adopted}. Do not add {role} on another node")
         danger = "Do not add it on another node, or it will run on both"

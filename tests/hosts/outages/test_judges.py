@@ -235,3 +235,13 @@ def test_a_seed_and_a_record_give_the_same_step_again():
     for seed in range(500):
         step = draw_step(random.Random(seed), seen())
         assert step == draw_step(random.Random(seed), seen()) == Step.from_json(json.dumps(step))
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "output", "is_found"),
+    [(0, "", True), (8, "was saved", True), (8, "was rolled back: polity does not manage it", False)],
+)
+def test_add_must_report_a_resource_that_it_leaves_unmanaged(exit_code, output, is_found):
+    view = doctored(seen(), "db1", ties={}, guarded=frozenset())
+    result = Result(service_add(view, "db1", "web", LINE), exit_code, output, 1, view.machines)
+    assert any(text.startswith("O10") for text in judges.judge_step([result], view, view)) == is_found

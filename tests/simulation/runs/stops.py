@@ -1,7 +1,7 @@
 """Simulates services that must stop, or must stay stopped. The claims of `ties.py` apply too.
 
 K1  a failed service without a stop timeout is replaced about a minute after its stop could begin
-K2  no unit is killed in a planned stop, or before its own stop timeout
+K2  no unit is killed in a planned stop, before its own stop timeout, or for the failure of another unit
 K3  during a restore or a cold backup, the server starts only if the operator or the job asks for that
 K4  that time does not count towards the duration of the next start
 K5  workers in login sessions do not outlive the start of the service that created them
@@ -196,6 +196,40 @@ def draw_failure(seed):
     incidents.append(_at(replaced_s, Expect.SERVER_ON, "K1", node="n1"))
     check = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=8.0)
     return _script(seed, incidents, units=("data.mount", SERVER, "archive.service"), health=check)
+
+
+def draw_crash_of_another_unit(seed):
+    """The healthy server saves its data after the crash of a later, an earlier or a bound unit."""
+    units, crashed = [
+        (("data.mount", SERVER, "archive.service"), "archive.service"),
+        (("archive.service", SERVER), "archive.service"),
+        ((SERVER,), "exporter.service"),
+    ][seed % 3]
+    incidents = [
+        *(_at(8, Step.SLOW_STOP, SERVER, 70), _at(9, Deed.CRASH, crashed)),
+        *(_at(88, Expect.NO_KILL, SERVER), _at(89, Expect.SERVER_ON, "K2", node="n1")),
+    ]
+    return _script(seed, incidents, units=units)
+
+
+def draw_shared_failure(seed):
+    """The server hangs, and the first sign is its disk, or another unit that exits before the last retry."""
+    incidents = [
+        [_at(9, Step.SICKEN), _at(12, Deed.CRASH, "archive.service")],
+        [_at(12, Deed.UMOUNT, "data.mount")],
+    ][seed % 2]
+    incidents += [_at(8, Step.SLOW_STOP, SERVER, inf), _at(85, Expect.SERVER_ON, "K1", node="n1")]
+    check = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=10, start_period_s=8.0)
+    return _script(seed, incidents, units=("data.mount", SERVER, "archive.service"), health=check)
+
+
+def draw_crash_of_a_needed_unit(seed):
+    """A unit that requires the crashed server never finishes its stop."""
+    incidents = [
+        *(_at(8, Step.SLOW_STOP, "dependent.service", inf), _at(9, Deed.CRASH, SERVER)),
+        _at(82, Expect.SERVER_ON, "K1", node="n1"),
+    ]
+    return _script(seed, incidents, units=(*_GROUPS[seed % 2], "dependent.service"))
 
 
 def draw_planned_stop(seed):

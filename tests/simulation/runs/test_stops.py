@@ -14,6 +14,9 @@ SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in (0, 2, 3
     "draw",
     [
         stops.draw_failure,
+        stops.draw_crash_of_another_unit,
+        stops.draw_shared_failure,
+        stops.draw_crash_of_a_needed_unit,
         stops.draw_planned_stop,
         stops.draw_stop_by_operator,
         stops.draw_restore,

@@ -11,6 +11,7 @@ G7  work that ran without a role is adopted only if no other node has worked bes
 G8  after the pin of a service that fails or is paused, its node has the mounts. No later service starts
     without a person, until that pin ends, and a pause is resumed
 G9  a node reports a double mount only if it had one
+G10 a node releases the work lock of running resources only if an operator knows that they become unmanaged
 
 `tied/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
 """
@@ -212,6 +213,10 @@ class Ties(Simulation):
             return
         if not any(incident.kind is Deed.MOUNT for incident in self.script.incidents):
             self.accuse(f"G9: {machine.node} reports a double mount")
+
+    def on_lock_release(self, machine):
+        if machine.has_work and not machine.may_run_unmanaged:
+            self.accuse(f"G10: {machine.node} releases the work lock of running resources")
 
     def on_reset(self, machine):
         if self.pinned_to == machine.node:

@@ -30,7 +30,7 @@ def is_rolling_back(facts: Facts) -> bool:
 def failure_to_roll_back(facts: Facts, step: StartStep) -> str:
     """Return the failure that a rollback handles while the service keeps its role, or ""."""
     change = facts.change
-    if change is None:
+    if change is None or (change.is_adoption and not change.is_add_waiting):
         return ""
     if change.failure:
         return change.failure if is_rolling_back(facts) else ""

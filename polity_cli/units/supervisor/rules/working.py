@@ -151,7 +151,7 @@ def _failed_units(unit: str, readiness: Readiness, facts: Facts) -> frozenset[st
     was_getting_sick = facts.checks.failures > 0 and readiness.passed_s >= readiness.changed_s
     if was_getting_sick or unit in facts.definition.disk_layers:
         return frozenset()
-    return frozenset({unit, *snapshot.failed_needs, *filter(snapshot.has_crashed, snapshot.states)})
+    return snapshot.affected_by_failure(unit)
 
 
 def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:

@@ -79,6 +79,7 @@ def do(machine, deed, target=""):
             machine.write_units()
             reload(machine, machine.job.bounds.lease_s)
         case Deed.LET_GO if machine.program.takes_orders:
+            machine.may_run_unmanaged = True
             machine.program.submit(Unmanage(), partial(_tie_anew, machine))
         case Deed.CRASH:
             unit.exit()
@@ -106,11 +107,15 @@ def back_up(machine, backup, target):
 def add_broken_unit(machine, rollback_s):
     if not machine.program.takes_orders:
         return
+    machine.rollback_s = float(rollback_s)
+    machine.systemd.units[APPENDED].fails_to_start = True
+    append_with_rollback(machine)
+
+
+def append_with_rollback(machine):
     previous = SupervisorCommand.for_add(["polity"], machine.job, machine.definition, {})
     line = previous._replace(units=[*previous.units, APPENDED])
     machine.change = PendingChange(line.command, previous.command, previous.units, restarts=False)
-    machine.rollback_s = float(rollback_s)
-    machine.systemd.units[APPENDED].fails_to_start = True
     do(machine, Deed.APPEND)
 
 

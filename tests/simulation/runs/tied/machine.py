@@ -12,6 +12,7 @@ from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.members.starts import CANCEL
+from polity_cli.units.supervisor.record import Record
 from polity_cli.units.tie import ManagedService, SupervisorCommand
 from tests.simulation.runs.process import current
 from tests.simulation.runs.tied.disk_job import DiskJob
@@ -52,6 +53,10 @@ class Machine:
         self.change = None
         """The `PendingChange` that the next program reads."""
         self.rollback_s = 0.0
+        self.is_add_waiting = False
+        self.record = Record(None)
+        self.may_run_unmanaged = False
+        """Whether an operator has asked for that since the latest `add`, or has been warned of it."""
         self.is_tied = False
         self.has_work = False
         """Whether a member is here. A disk that a person has mounted on a standby does not count."""
@@ -139,6 +144,7 @@ class Machine:
 
     def add_tie(self, *, adopts):
         self.is_tied = True
+        self.may_run_unmanaged = False
         if self._net.is_up(self.node):
             self.reset_habits()
             self.write_units()
@@ -198,6 +204,9 @@ class Machine:
         if self._busy_until_s < self._net.now_s + _UMOUNT_WAITS_S:
             self._sleep_until(self._busy_until_s)
         mount.unmount_by_hand()
+
+    def on_lock_release(self):
+        self._world.on_lock_release(self)
 
     def on_permit(self):
         if not self.has_permit:

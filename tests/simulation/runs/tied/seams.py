@@ -10,6 +10,7 @@ from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.work_lock import WorkLock
 from polity_cli.system import files, logind, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
 from polity_cli.units.members import cgroup, disk_jobs, engines, login_sessions, stack_watch
@@ -97,6 +98,7 @@ def _listen_in(patch, here):
 
     before(files, "replace", on_file)
     before(Reporter, "_send", lambda reporter: here().judge.on_report(reporter._work))
+    before(WorkLock, "give_back", lambda *_: here().on_lock_release())
     before(HeldRole, "give_back", lambda _, reason, **__: here().judge.on_giving_back(reason))
 
 

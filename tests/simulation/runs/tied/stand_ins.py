@@ -1,7 +1,7 @@
 """The parts of a supervisor that need the kernel. Each class replaces the shipped one of its name."""
 
 from polity_cli.run import reasons
-from polity_cli.units.supervisor.orders import OrderInbox, Replace
+from polity_cli.units.supervisor.orders import OrderInbox, Replace, Unmanage
 from tests.simulation.runs.process import current
 
 
@@ -25,7 +25,7 @@ class AddressKeeper:
 
 
 class Control:
-    start = publish = _do_nothing
+    start = _do_nothing
 
     def __init__(self, program, machine):
         self.orders = OrderInbox()
@@ -38,6 +38,12 @@ class Control:
     def announce(self):
         self._program.on_answer()
 
+    def publish(self, record):
+        self._machine.record = record
+
+    def is_add_waiting(self):
+        return self._machine.is_add_waiting
+
     def keep_change(self):
         self._machine.change = None
 
@@ -49,6 +55,9 @@ class Control:
         current().sleep(machine.rollback_s)
         machine.systemd.run("systemctl", "stop", "--", *change.added_units)
         current().sleep(0.5)
+        if not change.previous_command:  # no correct supervisor asks for this
+            self.orders.submit(Unmanage())
+            return
         machine.stored_units = tuple(change.previous_line.units)
         machine.write_units()
         lease_s = machine.job.bounds.lease_s

@@ -1,0 +1,158 @@
+"""Simulates adoptions that fail, and added units that warm up. The claims of `ties.py` apply too.
+
+An undone adoption leaves its resources running, so G1 and G10 keep watching them.
+
+N1  an adoption is final as soon as `service add` has exited
+N2  a change is kept if its unit becomes healthy within the start period, and is rolled back if it never does
+"""
+
+from enum import Enum
+from functools import partial
+from math import inf
+from random import Random
+
+from polity_cli.client.reports import clear_role
+from polity_cli.errors import PolityError
+from polity_cli.run.job import HealthCheck
+from polity_cli.system.clock import Deadline
+from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.setup import failed_adoption, uninstall
+from polity_cli.units.supervisor.orders import Unmanage
+from polity_cli.units.tie import SupervisorCommand
+from tests.simulation.runs.plan import Incident, Schedule
+from tests.simulation.runs.process import Process, current
+from tests.simulation.runs.schedule import simulate
+from tests.simulation.runs.tied import deeds
+from tests.simulation.runs.tied.units import APPENDED
+from tests.simulation.runs.ties import Script, Ties
+from tests.simulator.electorates import ROLE
+
+_RUNNING = ("data.mount", "db.service")
+_FAILURE_S = 15.0
+
+
+class Step(Enum):
+    ADOPT = "`service add` adopts the service with a unit that will fail, and waits these seconds:"
+    ADD_STANDBY = "`service add` begins, and will need these seconds after its checks:"
+    APPEND = "`service add` appends a unit that warms up for these seconds:"
+    COUNT_UNITS = "the number of units should be"
+
+
+class Rollbacks(Ties):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._has_pins = True  # this enables the reports
+        self.is_undone = False
+        self.is_standby_added = False
+
+    def _add_tie(self, machine):
+        if not self.script.adopter:
+            super()._add_tie(machine)
+
+    def _apply_incident(self, incident):
+        super()._apply_incident(incident)
+        if not isinstance(incident.kind, Step):
+            return
+        machine = self._machines[incident.node]
+        number = float(incident.to[0])
+        match incident.kind:
+            case Step.ADOPT:
+                self._begin_adoption(machine)
+                self._run_add(self._watch_adoption, machine, number)
+            case Step.ADD_STANDBY:
+                self._run_add(self._add_standby, machine, number)
+            case Step.APPEND:
+                machine.systemd.units[APPENDED].warm_up_s = number
+                deeds.append_with_rollback(machine)
+            case Step.COUNT_UNITS if len(machine.stored_units) != number or len(self.starts) > 1:
+                self.accuse(f"N2: the units are {machine.stored_units}, after the starts {self.starts}")
+
+    def _run_add(self, command, machine, seconds):
+        def run():
+            try:
+                command(machine, seconds)
+            except PolityError as error:
+                self.environment.say(str(error))
+            machine.is_add_waiting = False
+
+        self._helpers.append(Process(self.environment.net, f"add on {machine.node}", machine.node, run))
+
+    def _begin_adoption(self, machine):
+        def fail_once():
+            unit.exit()
+            machine.reset_habits()
+
+        machine.stored_units += (APPENDED,)
+        definition = machine.definition._replace(units=machine.stored_units)
+        line = SupervisorCommand.for_add(["polity"], machine.job, definition, {})
+        machine.change = PendingChange(line.command, [], list(_RUNNING), restarts=False)
+        machine.is_add_waiting = True
+        super()._add_tie(machine)
+        unit = machine.systemd.units[APPENDED]
+        unit.start_s = inf
+        machine.systemd.call_later(_FAILURE_S - self.environment.net.now_s, fail_once)
+
+    def _watch_adoption(self, machine, timeout_s):
+        """Take the steps of `failed_adoption.undo`, if the failure comes in time."""
+        deadline = Deadline(timeout_s)
+        while not machine.record.is_rolling_back:
+            if not deadline.left_s():
+                self._later(5.0, self._check_final, machine)
+                return
+            current().sleep(0.2)
+        machine.systemd.run("systemctl", "stop", "--", APPENDED)
+        with self.environment.session(machine.node) as session:
+            uninstall.check_last_node(session, ROLE, Deadline(5))
+            machine.may_run_unmanaged = True
+            machine.program.submit(Unmanage(), machine.remove_tie)
+            current().sleep(3)
+            clear_role(session, ROLE)
+        self.is_undone = not machine.is_tied
+
+    def _check_final(self, machine):
+        if machine.record.has_pending_change:
+            self.accuse("N1: the adoption is still pending")
+
+    def _add_standby(self, machine, install_s):
+        with self.environment.session(machine.node) as session:
+            failed_adoption.wait_for_other_nodes(session, ROLE, 15, self.environment.say)
+        self.is_standby_added = True
+        self._later(install_s, super()._add_tie, machine)
+
+    def _finish(self):
+        if not self.is_undone:
+            super()._finish()
+
+
+def play(script):
+    """Return the finished simulation. Raises Violation."""
+    schedule = Schedule(script.seed, script.shape, (), script.incidents, False, None, True, script.rates)
+    return simulate(script.seed, schedule, partial(Rollbacks, script))
+
+
+def _at(at_s, step, number, node="n0"):
+    return Incident(at_s, node, step, (str(number),))
+
+
+def _adoption(seed, timeout_s, standby_at_s):
+    incidents = _at(2, Step.ADOPT, timeout_s), _at(standby_at_s, Step.ADD_STANDBY, 3, "n1")
+    fence = ("manual", "watchdog")[seed % 2]
+    return Script(incidents, (fence, fence), (0.1,), seed=seed, adopter="n0", units=_RUNNING)
+
+
+def draw_early_failure(seed):
+    """The unit fails while `add` waits. The standby's `add` begins just before or during the undo."""
+    return _adoption(seed, 30, _FAILURE_S + Random(seed).uniform(-2, 2.5))
+
+
+def draw_late_failure(seed):
+    """The unit fails after `add` has exited. The standby is added at any time."""
+    return _adoption(seed, (6, 12)[seed % 2], Random(seed).uniform(4, 30))
+
+
+def draw_warm_up(seed):
+    """The health check tests the appended unit too. With an odd seed, that never becomes healthy."""
+    warm_up_s, units = (inf, 2) if seed % 2 else (Random(seed).uniform(12, 25), 3)
+    check = HealthCheck("check", interval_s=1.0, timeout_s=1.0, retries=2, start_period_s=30.0)
+    incidents = _at(10, Step.APPEND, warm_up_s), _at(55, Step.COUNT_UNITS, units)
+    return Script(incidents, stops_s=(0.1,), seed=seed, health=check, units=_RUNNING)
