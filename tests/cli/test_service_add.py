@@ -21,7 +21,7 @@ def test_the_result_comes_first_and_the_files_only_on_request(tmp_path, monkeypa
     monkeypatch.setattr(add.layout, "changing", nullcontext)
     monkeypatch.setattr(add.inspection, "check_systemd", Mock())
     monkeypatch.setattr(add.OutcomeWatcher, "wait", lambda *_, **__: (AddOutcome.STANDING_BY, RESULT))
-    for name in ("_checked_session", "_install", "_warn", "install", "uninstall"):
+    for name in ("_checked_session", "_install", "_warn", "failed_adoption", "install", "uninstall"):
         monkeypatch.setattr(add, name, Mock())
     with paper_node(tmp_path) as node:
         code, _, _ = node.polity("service", "add", "web", *options)

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.system import processes
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_ROLLBACKS, LATEST, exported
 
 pytestmark = pytest.mark.slow
 DIES = "[Service]\nExecStart=sh -c 'sleep 1; exit 1'\n"
@@ -305,9 +305,9 @@ def test_a_running_unit_that_is_appended_is_adopted_too(site, db1, name):
 
 
 @pytest.mark.release
-def test_a_service_of_the_latest_release_is_protected_too(site, db1, name, release):
+def test_a_service_of_a_version_without_rollbacks_is_protected_too(site, db1, name):
     link = site.shared / "installed"
-    link.symlink_to(release)
+    link.symlink_to(exported(BEFORE_ROLLBACKS, site.shared))
     variable = "PYTHONPATH=/run/shared/installed"
     db1.install(f"{UNITS}/polity-service@{name}.service.d/old.conf", f"[Service]\nEnvironment={variable}\n")
     db1.do(f"{variable} polity service add {name} --timeout 40")
