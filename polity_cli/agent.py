@@ -149,6 +149,8 @@ class Agent:
         self._tag_keeper: TagKeeper | None = None
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
+        self._announced_list = NO_POLITY, 0
+        """The same from the latest announcement, until it has been compared with the ledger."""
         self._votes = True
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
@@ -357,10 +359,13 @@ class Agent:
         return not is_spare and self._tag is not None and self._tag.is_set(serf)
 
     def _check_voter_list(self) -> None:
-        """Notice a new voter list in the ledger, which any local process may have stored."""
+        """Notice a voter list that has been announced, or that any local process has stored in the ledger."""
         assert self._ledger is not None
         with suppress(LedgerError):  # the voter reports it
+            (polity, epoch), self._announced_list = self._announced_list, (NO_POLITY, 0)
             me = self._ledger.me()
+            if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
+                self._record_follower.fetch_soon()
             if self._voter_list != (me.polity, me.epoch):
                 self._voter_list = me.polity, me.epoch
                 self._note_new_members()
@@ -385,9 +390,7 @@ class Agent:
         """React to an announcement that has arrived directly. This must not block."""
         self._wake_readers(UserEvent(self._settings.namespace, 0, message, False))
         if (not self._votes or is_epoch_notice(message)) and (news := decode_news(message)):
-            polity, epoch = self._voter_list
-            if polity in (NO_POLITY, news.polity) and news.epoch > epoch:
-                self._record_follower.fetch_soon()
+            self._announced_list = news.polity, news.epoch
 
     def _note_new_members(self) -> None:
         self._tender.on_new_members()

@@ -6,6 +6,7 @@ an older agent, whose watchers depend on Serf events.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 from math import inf
@@ -28,6 +29,8 @@ _CONNECT_PAUSE_S = 0.003
 """About the time for a TLS handshake. Starting a hundred at once would delay heartbeats."""
 _CHECK_AFTER_S = 0.5
 """By then a broken path shows in TCP's statistics, and a restarted agent's new tag has arrived."""
+_RECENT_S, _MOST_RECENT = 5.0, 32
+"""Covers the time in which a starting agent already has watchers, but no tag yet."""
 
 
 class AnnouncementRouter:
@@ -46,6 +49,7 @@ class AnnouncementRouter:
         self._events = Gossip(send_event, lambda: 1 + len(links))
         self._to_many = Gossip(self._send_to_many, lambda: 1 + len(links) // _NON_VOTERS_PER_SHARE)
         self._events_until_s = -inf
+        self._recent: deque[_AnnouncementDelivery] = deque(maxlen=_MOST_RECENT)
 
     async def run(self) -> None:
         try:
@@ -60,6 +64,7 @@ class AnnouncementRouter:
     def announce(self, news: Announcement, message: bytes) -> None:
         """Send an announcement from this node to all others. `message` is the encoded `news`."""
         delivery = _AnnouncementDelivery(news, message, self._events)
+        self._recent.append(delivery)
         non_voters = self._reachability.view.non_voters
         voters = [node for node in self._links if node not in non_voters]
         if self._reachability.needs_events or monotonic() < self._events_until_s:
@@ -74,10 +79,18 @@ class AnnouncementRouter:
         sender, _, message = request.partition(b"\0")
         if news := decode_news(message):
             delivery = _AnnouncementDelivery(news, message, self._events)
+            self._recent.append(delivery)
             delivery.reached.add(sender.decode(errors="replace"))
             if self._reachability.needs_events:
                 delivery.send_event()
             self._send_to_non_voters(delivery)
+
+    def catch_up(self, nodes: set[str]) -> None:
+        """Send the latest announcements to agents that have just published their endpoints."""
+        non_voters = self._reachability.view.non_voters
+        for delivery in self._recent:
+            if monotonic() < delivery.started_s + _RECENT_S:
+                self._send(delivery, nodes - non_voters if self._node in non_voters else nodes)
 
     def _non_voters(self) -> list[str]:
         view = self._reachability.view
@@ -124,11 +137,7 @@ class AnnouncementRouter:
         """Deal with the nodes that have not acknowledged. One that is merely slow has the message."""
         for node in links.keys() - delivery.reached:
             link = self._links.get(node)
-            if link is None or delivery.has_event:
-                continue
-            if link is not links[node]:
-                self._send(delivery, [node])
-            elif link.why_overdue():
+            if link is links[node] and not delivery.has_event and link.why_overdue():
                 self._reachability.investigate(node, delivery.send_event)
 
 
@@ -136,6 +145,7 @@ class _AnnouncementDelivery:
     """The progress of one announcement."""
 
     def __init__(self, news: Announcement, message: bytes, events: Gossip) -> None:
+        self.started_s = monotonic()
         self.news = news
         self.message = message
         self.reached: set[str] = set()

@@ -307,6 +307,7 @@ class Exchange:
             else:
                 link.close()
                 del self._links[node]
+        new_nodes = view.peers.keys() - self._links.keys()
         for node, peer in view.peers.items():
             if monotonic() > self._outdated.get(peer.endpoint, inf) + _SHUT_OUT_FAILS_S:
                 del self._outdated[peer.endpoint]
@@ -316,6 +317,7 @@ class Exchange:
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
         self._reachability.update(view)
+        self._router.catch_up(new_nodes)
         self._looked_for_s = {
             node: at_s for node, at_s in self._looked_for_s.items() if monotonic() < at_s + _LOOK_AGAIN_S
         }

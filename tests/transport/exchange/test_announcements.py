@@ -18,7 +18,7 @@ from polity_cli.transport.exchange.announcements import DELIVERED, AnnouncementR
 from polity_cli.transport.exchange.directory import ClusterView
 from polity_cli.transport.exchange.reachability import ProbeResult, Reachability
 from polity_cli.wire import codec
-from tests.transport.agents import FakeSerf, agents
+from tests.transport.agents import FakeSerf, Voter, agents
 from tests.transport.fakes import READ
 
 NEWS = Announce(b"polity-1", 1, "leader", ZERO, VACANT)
@@ -42,6 +42,18 @@ def test_non_voters_are_reached_without_serf(fast, tmp_path, monkeypatch, sender
         wait_for(lambda: heard, 20, "the announcement")
         assert not started[1]._links["n3"].was_connected
     assert (heard, serf.events) == ([codec.encode(news)], [])
+
+
+def test_an_agent_gets_what_was_announced_just_before_its_tag_appeared(fast, tmp_path, monkeypatch):
+    monkeypatch.setattr(announcements, "_RECENT_S", 600)
+    heard = []
+    monkeypatch.setattr(Voter, "answer", lambda voter, message, _: heard.append(voter.node))
+    serf = FakeSerf("n1", "n2")
+    with agents(serf, tmp_path, "n1"):
+        AgentLink(str(tmp_path / "n1" / "socket")).ask(codec.encode(NEWS), None)
+        wait_for(lambda: heard, 20, "the announcement")
+        with agents(serf, tmp_path, "n2"):
+            wait_for(lambda: heard == ["n1", "n2"], 20, "the new agent to catch up")
 
 
 def link(answer=None, refused_for_s=-inf):
