@@ -33,6 +33,7 @@ from polity_cli.doctor.node import (
 )
 from polity_cli.doctor.notify import check_notify
 from polity_cli.doctor.serf_unit import serf_failure
+from polity_cli.doctor.stop_order import check_stop_order
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.doctor.units import check_units
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
@@ -123,6 +124,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         yield from findings
         if any(finding.level == FAIL for finding in findings):
             return  # no answer reaches this node, so each further check would blame something else
+        yield from check_stop_order(settings.rpc_addr, me, others)
     if me:
         yield from check_encryption(settings, serf, me.addr)
     yield from check_tags_file(settings, config)
