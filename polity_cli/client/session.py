@@ -627,6 +627,10 @@ class Session:
         if self.ledger is None:
             return None
         me, register = self.ledger.view(role)
+        # A change does not copy settled roles to a new voter, so it may lack a role that has long been held.
+        may_be_new = electorate.epoch > 1 and any(node.auto for node in self.last_members)
+        if may_be_new and register == Register():
+            return None
         is_current = (me.polity, me.epoch) == (electorate.polity, electorate.epoch)
         return register if is_current and electorate.node_of(me.voter) == self.node else None
 

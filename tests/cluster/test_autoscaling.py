@@ -73,6 +73,7 @@ def test_spares_get_no_messages_until_one_replaces_a_failed_voter(group):
     wait_for_agents(made)
     ok(ask(n1, "voters", "add", "n2"))
     assert len(voters_of(n1)) == 6
+    assert ask(n7, "elect", "unheard-of").data["round_trips"] > 1, "a new voter reads before it stands"
 
 
 def test_the_last_three_voters_wait_for_a_spare_before_they_leave(group, tmp_path):
