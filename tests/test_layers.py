@@ -41,7 +41,7 @@ ROOMS = [
     "fences",
     "job_lock",
     "pending_change",
-    "tie",
+    "managed_service",
     "definition",
 ]
 

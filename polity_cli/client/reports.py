@@ -75,9 +75,11 @@ def clear_words(role: str, node: str) -> str:
 
 
 def clear_role(
-    session: Session, role: str, nodes: Collection[str] | None = None, *, keeps_tie: bool = False
+    session: Session, role: str, nodes: Collection[str] | None = None, *, keeps_managed_service: bool = False
 ) -> dict[str, WorkReport]:
     """Have these nodes, by default all, forget what they have seen of a role, and return that."""
     asked = alive_nodes(session) if nodes is None else nodes
-    answers = session.ask_agents(asked, CLEAR, {"role": role, "keeps_tie": keeps_tie}, Deadline(ANSWER_S))
+    answers = session.ask_agents(
+        asked, CLEAR, {"role": role, "keeps_tie": keeps_managed_service}, Deadline(ANSWER_S)
+    )
     return {node: WorkReport.of(answer) for node, answer in answers}

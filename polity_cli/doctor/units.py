@@ -8,11 +8,11 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
 from polity_cli.units.guards import inspection, neighbours
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect
+from polity_cli.wire.managed_services import Effect
 
 _PATIENCE_S = 5.0
 """Enough for a supervisor that is just starting, or replacing itself."""
@@ -21,10 +21,10 @@ _PATIENCE_S = 5.0
 def check_units() -> Iterator[Finding]:
     if not systemd.is_running():
         return
-    for tie in ManagedService.all():
-        text = tie.definition().text
+    for service in ManagedService.all():
+        text = service.definition().text
         try:
-            problems = [*_problems_of_members(tie), *_problems_of_supervisor(tie)]
+            problems = [*_problems_of_members(service), *_problems_of_supervisor(service)]
         except (Unfit, OSError) as error:
             problems = [
                 Finding("units", WARN, f"cannot inspect {text}: {error}", "run `polity doctor` as root")
@@ -32,30 +32,30 @@ def check_units() -> Iterator[Finding]:
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
 
 
-def _problems_of_members(tie: ManagedService) -> Iterator[Finding]:
-    definition = tie.definition()
+def _problems_of_members(service: ManagedService) -> Iterator[Finding]:
+    definition = service.definition()
     states = inspection.look(definition.units)
-    flaws = list(inspection.inspect(tie, definition, states))
+    flaws = list(inspection.inspect(service, definition, states))
     for flaw in flaws:
         yield Finding("units", FAIL if flaw.effect == Effect.UNGUARDED else WARN, flaw.text, flaw.hint)
     if any(flaw.effect == Effect.UNFIT for flaw in flaws):  # a missing unit has no neighbours
         return
-    for advice in neighbours.advice_on_what_stays(definition, states, tie.options()):
+    for advice in neighbours.advice_on_what_stays(definition, states, service.options()):
         if all(advice.problem != flaw.text for flaw in flaws):
             yield Finding("units", WARN, advice.problem, advice.hint)
     for advice in advice_on_pauses(definition):
         yield Finding("units", WARN, advice.problem, advice.hint)
 
 
-def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
-    definition = tie.definition()
-    supervisor = shell_word(tie.supervisor)
+def _problems_of_supervisor(service: ManagedService) -> Iterator[Finding]:
+    definition = service.definition()
+    supervisor = shell_word(service.supervisor)
     journal = f"`journalctl -u {supervisor}` has the details"
-    if stray := read(tie.stray_file):
+    if stray := read(service.stray_file):
         hint = f"polity stops it automatically. To prevent a repeat, find out what started it; {journal}"
         yield Finding("units", WARN, f"polity has found that {stray}", hint)
     try:
-        state = state_of(tie, _PATIENCE_S)
+        state = state_of(service, _PATIENCE_S)
     except Unfit as error:
         yield Finding("units", WARN, str(error), journal)
         return
@@ -64,7 +64,7 @@ def _problems_of_supervisor(tie: ManagedService) -> Iterator[Finding]:
         text = f"this node is not a standby for {definition.text}, because its supervisor is not running"
         yield Finding("units", WARN, text, f"run `systemctl enable --now {supervisor}`")
     elif record.mode in (Mode.BLOCKED, Mode.UNFIT):
-        yield Finding("units", FAIL, f"{tie.stem}: {record.text}", journal)
+        yield Finding("units", FAIL, f"{service.stem}: {record.text}", journal)
     elif record.mode is Mode.STOPPED and definition.services:
         start = f"systemctl start {shell_word(definition.services[0])}"
         yield Finding("units", WARN, record.text, f"to make this node a standby again, run `{start}`")

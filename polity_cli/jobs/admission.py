@@ -23,10 +23,10 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import slot_at
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.units.managed_service import service_of_role
 from polity_cli.units.members import starters
-from polity_cli.units.tie import tie_of_role
+from polity_cli.wire.managed_services import managed_services_by_role
 from polity_cli.wire.report import WorkReport
-from polity_cli.wire.ties import ties_by_role
 
 Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
@@ -92,10 +92,10 @@ def _not_found_hint(name: str, in_shell: str | None) -> str:
     return ""
 
 
-def check_node(job: JobDefinition, settings: Settings, tied: Container[str], warn: Warn) -> None:
-    """Raise BadInput if this machine cannot have the job. `tied` are the roles of its services."""
+def check_node(job: JobDefinition, settings: Settings, managed: Container[str], warn: Warn) -> None:
+    """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
     _check_timer(job.schedule)
-    if job.role in tied:
+    if job.role in managed:
         raise _is_a_service(job.role)
     old = JobUnits.of(job.role).definition()
     if old is not None and not belongs_to(old, settings):
@@ -103,7 +103,7 @@ def check_node(job: JobDefinition, settings: Settings, tied: Container[str], war
             f"this machine already has a job {job.role} for another namespace or another Serf agent",
             hint="choose another name, or first use `polity job remove`",
         )
-    if job.with_service and (service := tie_of_role(job.with_service)):
+    if job.with_service and (service := service_of_role(job.with_service)):
         for warning in starters.warnings(service.definition()):
             warn(warning)
 
@@ -120,7 +120,7 @@ def _check_timer(schedule: Schedule) -> None:
 
 
 def check_cluster(
-    session: Session, job: JobDefinition, tied: Container[str], warn: Warn, deadline: Deadline
+    session: Session, job: JobDefinition, managed: Container[str], warn: Warn, deadline: Deadline
 ) -> dict[str, WorkReport]:
     """Check the job's role with the cluster, and return what other nodes report of it. Raises PolityError."""
     role = job.role
@@ -136,9 +136,9 @@ def check_cluster(
     if tenure.is_paused:
         warn(f"{role} is paused until `polity resume {shell_word(role)}`")
     reports = read_reports(session, roles=[role])
-    if ties_by_role(reports):  # a tie that has never had a holder has no record
+    if managed_services_by_role(reports):  # a tie that has never had a holder has no record
         raise _is_a_service(role)
-    if _names_new_service(job) and job.with_service not in tied:
+    if _names_new_service(job) and job.with_service not in managed:
         _check_service(session, job, deadline)
     return {node: report.work[0] for node, report in reports.items() if report.work and node != session.node}
 

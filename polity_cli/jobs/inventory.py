@@ -15,7 +15,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.status.schedules import times_at
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.report import Origin, WorkReport, described
 
 
@@ -81,8 +81,8 @@ def _may_be_on_shared_disk(job: JobDefinition) -> bool:
     """Say whether the job's files may come with a disk of its service. Only a tie can rule that out."""
     if not job.with_service:
         return False
-    for tie in ManagedService.all():
-        service = tie.definition()
+    for managed_service in ManagedService.all():
+        service = managed_service.definition()
         if composed(service.role) == job.with_service:
             return bool(service.mounts)
     return True

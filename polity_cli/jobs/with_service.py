@@ -21,9 +21,9 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.units import job_lock
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disk_jobs
 from polity_cli.units.members.mounts import point_of
-from polity_cli.units.tie import ManagedService
 from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Phase
 

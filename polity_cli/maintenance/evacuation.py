@@ -119,8 +119,8 @@ class Evacuation:
             may_be_here = lock.holder == self._node or not lock.released
             if may_be_here and node_with_work(session, name, lock, soon()) == self._node:
                 return blocked(seats.get(name, name), self._node)
-        tied = [seat for name, seat in seats.items() if name in tenures]
-        for seat, node in strays(session, tied, soon()):
+        managed = [seat for name, seat in seats.items() if name in tenures]
+        for seat, node in strays(session, managed, soon()):
             if node == self._node:
                 return blocked(seat, node)
         return None

@@ -177,7 +177,7 @@ class Pause:
             return blocked(seat, str(lock.holder))
         if lock.is_pinned:
             return _await_race_with_pin(session, seat, lock)
-        return _command_left(session, seat, pause) or _tied_work_left(session, seat)
+        return _command_left(session, seat, pause) or _managed_work_left(session, seat)
 
 
 def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
@@ -216,7 +216,7 @@ def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None
     return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=WAIT_LONGER)
 
 
-def _tied_work_left(session: Session, seat: str) -> Obstacle | None:
+def _managed_work_left(session: Session, seat: str) -> Obstacle | None:
     """Return an obstacle if a member of the seat's tie may be on some node."""
     lock = session.tenure_of(lock_of(seat), deadline=soon())
     if node := node_with_work(session, lock_of(seat), lock, soon()):

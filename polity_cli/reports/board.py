@@ -124,9 +124,9 @@ class ReportStore:
         if new.failure != old.failure or told.mounted_beside or later or new.kills != old.kills:
             self.wake()
 
-    def _forget_former_roles(self, tie: WorkReport) -> None:
+    def _forget_former_roles(self, service: WorkReport) -> None:
         """Forget other ties with one of these members, because a member has only one role on a node."""
-        members = set(tie.members)
+        members = set(service.members)
         for role, work in list(self._remembered.items()):
             if not members.isdisjoint(work.members):
                 del self._remembered[role]
@@ -249,8 +249,8 @@ class ReportStore:
         role = str(question.get("role"))
         with self._lock:
             old = self._remembered.pop(role, WorkReport())
-            is_tied = old.origin == Origin.TIE and question.get("keeps_tie") is True
-            if is_tied or (old.role and any(entry.work.role == role for entry in self._entries.values())):
+            is_managed = old.origin == Origin.TIE and question.get("keeps_tie") is True
+            if is_managed or (old.role and any(entry.work.role == role for entry in self._entries.values())):
                 self._remembered[role] = old._replace(failure="", mounted_beside="")
             self._update_runs()
         self.wake()

@@ -155,8 +155,8 @@ def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline:
     """
     role, _ = split_seat(seat)
     reports = read_reports(session, nodes, roles=[role, seat], fresh_s=None, deadline=deadline)
-    return sorted(node for node in nodes if not _has_only_ties(reports.get(node, NodeReport())))
+    return sorted(node for node in nodes if not _has_only_managed_services(reports.get(node, NodeReport())))
 
 
-def _has_only_ties(report: NodeReport) -> bool:
+def _has_only_managed_services(report: NodeReport) -> bool:
     return {work.origin for work in report.work} == {Origin.TIE}

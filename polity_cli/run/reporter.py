@@ -22,8 +22,8 @@ from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
 from polity_cli.transport.questions import Body, decode, question
+from polity_cli.wire.managed_services import Findings
 from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, ShutdownNotice, WorkReport
-from polity_cli.wire.ties import Findings
 
 _RECONNECT_S = 3.0
 """The initial reconnect delay. It is short, so that a restarted agent quickly learns what is running."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.jobs.definition import options_in
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.units.tie import ManagedService, SupervisorCommand
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
 _START = """\
 #!/bin/sh
@@ -40,10 +40,10 @@ class AddLine(NamedTuple):
 
 def add_lines() -> Iterator[AddLine]:
     """Yield the services first, because a job may run with a service."""
-    for tie in ManagedService.all():
-        line = SupervisorCommand.of(tie.command())
+    for service in ManagedService.all():
+        line = SupervisorCommand.of(service.command())
         if line.program:
-            yield AddLine(tie.definition().role, ["polity", *line.add_words()], options_in(line.options))
+            yield AddLine(service.definition().role, ["polity", *line.add_words()], options_in(line.options))
     for units in JobUnits.all():
         if job := units.definition():
             yield AddLine(job.role, ["polity", *job.add_words()], job.options)

@@ -21,7 +21,7 @@ from polity_cli.setup.export import AddLine
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
-from polity_cli.units.tie import ManagedService, SupervisorCommand
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
 _OF_THE_NODE = (*LOCATION, "interface")
 _OF_PACKAGES = ("/lib/", "/usr/lib/")
@@ -48,9 +48,9 @@ def not_carried(lines: Sequence[AddLine]) -> list[str]:
 
 
 def _without_line() -> Iterator[str]:
-    for tie in ManagedService.all():
-        if not SupervisorCommand.of(tie.command()).program:
-            yield f"{tie.supervisor_file}: `polity service add` did not write it, or it cannot be read"
+    for service in ManagedService.all():
+        if not SupervisorCommand.of(service.command()).program:
+            yield f"{service.supervisor_file}: `polity service add` did not write it, or it cannot be read"
     for units in JobUnits.all():
         if units.definition() is None:
             yield f"{path_of(units.service)}: `polity job add` did not write it, or it cannot be read"
@@ -65,11 +65,11 @@ def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
 def _files_of_units() -> Iterator[str]:
     roles: dict[str, str] = {}
     members: set[str] = set()
-    for tie in ManagedService.all():
-        if SupervisorCommand.of(tie.command()).program:
-            definition = tie.definition()
+    for service in ManagedService.all():
+        if SupervisorCommand.of(service.command()).program:
+            definition = service.definition()
             members.update(definition.units)
-            roles |= dict.fromkeys([*definition.units, tie.supervisor], definition.role)
+            roles |= dict.fromkeys([*definition.units, service.supervisor], definition.role)
     for units, job in _jobs():
         roles |= dict.fromkeys([units.service, units.manual, units.timer], job.role)
 
@@ -103,11 +103,13 @@ def _environment_files(state: State) -> Iterator[str]:
 
 
 def _idle_supervisors() -> Iterator[str]:
-    ties = [tie for tie in ManagedService.all() if SupervisorCommand.of(tie.command()).program]
-    states = systemd.show([tie.supervisor for tie in ties], ["ActiveState", "UnitFileState"])
-    for tie, state in zip(ties, states, strict=True):
+    services = [
+        service for service in ManagedService.all() if SupervisorCommand.of(service.command()).program
+    ]
+    states = systemd.show([service.supervisor for service in services], ["ActiveState", "UnitFileState"])
+    for service, state in zip(services, states, strict=True):
         if systemd.is_down(state) or state["UnitFileState"] != UnitFileState.ENABLED:
-            role = tie.definition().role
+            role = service.definition().role
             yield f"the supervisor of {role} is stopped or disabled here, but the script starts it"
 
 

@@ -22,7 +22,7 @@ from polity_cli.status.judge_mirrors import with_mirror
 from polity_cli.status.judge_nodes import VoterHealth, down_nodes, is_time_known, judge_nodes, judge_voters
 from polity_cli.status.judge_services import judge_service
 from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
-from polity_cli.status.judge_ties import judge_ties
+from polity_cli.status.setup_problems import find_setup_problems
 from polity_cli.status.work import (
     JobState,
     Level,
@@ -60,7 +60,7 @@ def judge(
     problems += judge_nodes(reports, now_s)
     if voters is not None:
         problems += judge_voters(voters)
-    problems += judge_ties(reports)
+    problems += find_setup_problems(reports)
     problems += long_drains(drains, now_s)
     problems += long_pauses(pauses, now_s)
     work = Work(

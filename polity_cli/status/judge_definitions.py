@@ -53,13 +53,13 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
 
     Earlier versions of polity report no `options`. They also lack --prefer and --with, which count as unset.
     """
-    ties = [found for found in services if found.work.origin == Origin.TIE]
+    managed_services = [found for found in services if found.work.origin == Origin.TIE]
     return {
-        "members": {found.node: _members(found.work) for found in ties},
+        "members": {found.node: _members(found.work) for found in managed_services},
         "--fence": {found.node: found.work.fence or "none" for found in services},
         "lease": {found.node: f"{found.work.lease_s} s" for found in services},
         "--max": {found.node: str(found.work.seats) for found in services},
-        "--prefer": {found.node: as_seen(found.work.prefer).lower() or _UNSET for found in ties},
+        "--prefer": {found.node: as_seen(found.work.prefer).lower() or _UNSET for found in managed_services},
         "--with": {found.node: found.work.with_service or _UNSET for found in jobs},
     }
 

@@ -56,7 +56,7 @@ class ProblemKind(StrEnum):
     IDLE = "idle"
     HOLDER_GONE = "holder_gone"
 
-    # What `polity service add` has set up: `judge_ties.py`
+    # What `polity service add` has set up: `setup_problems.py`
     UNGUARDED = "unguarded"
     DOUBLE_MOUNT = "double_mount"
     FLAWED_TIE = "flawed_tie"

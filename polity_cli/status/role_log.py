@@ -29,7 +29,7 @@ class RoleLog(NamedTuple):
         return self.entries[0].term if self.entries else 0
 
     @property
-    def may_be_of_a_tie(self) -> bool:
+    def may_be_managed_service(self) -> bool:
         """Whether a run without a slot has held the role. Only then may the role have a work lock."""
         return any(entry.claim.startswith(LEASED) and not entry.slot for entry in self.entries)
 

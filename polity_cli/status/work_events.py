@@ -41,7 +41,7 @@ def work_events(
     session: Session, seat: str, role_log: RoleLog, limit: int, deadline: Deadline
 ) -> list[WorkEvent]:
     """Return the events since the start of `role_log`, oldest first, as far as voters and nodes answer."""
-    if not role_log.may_be_of_a_tie:
+    if not role_log.may_be_managed_service:
         return []
     events: list[WorkEvent] = []
     with suppress(PolityError):

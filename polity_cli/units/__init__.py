@@ -1,6 +1,7 @@
 """Implements `polity service`, which keeps virtual IPs, mounts and services active only on a role's holder.
 
-Start with `tie.py`, which explains what systemd guarantees. Identifiers in this package use these terms:
+Start with `managed_service.py`, which explains what systemd guarantees. Identifiers in this package use these
+terms:
 
 - A `tie` is a managed service: a role together with its resources on this node.
 - Its `members` are those resources, which are systemd units and virtual IPs.
@@ -16,6 +17,6 @@ Each subpackage imports only from those listed after it:
 - `members/` monitors and stops the resources, and verifies that they have stopped.
 - `fences/` decides when another node may start while the holder is unreachable. `watchdog_owner.py` belongs
   to it, but stays here because installed units refer to its module name.
-- `tie.py` and `definition.py` define a service's paths and definition. `job_lock.py` lets a job signal to the
-  supervisor that it is running.
+- `managed_service.py` and `definition.py` define a service's paths and definition. `job_lock.py` lets a job
+  signal to the supervisor that it is running.
 """

@@ -11,27 +11,27 @@ from contextlib import ExitStack, contextmanager, suppress
 from math import inf
 from time import monotonic
 
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 
 _TIME_BYTES = 24
 """Each time is padded to this length, so that one write replaces the whole of another."""
 
 
 @contextmanager
-def held(tie: ManagedService) -> Iterator[None]:
+def held(service: ManagedService) -> Iterator[None]:
     """Count as a running job during this block."""
     with ExitStack() as stack:
         with suppress(OSError):  # the supervisor has just ended, and its services with it
-            fd = os.open(_path(tie), os.O_RDWR | os.O_CREAT, 0o600)
+            fd = os.open(_path(service), os.O_RDWR | os.O_CREAT, 0o600)
             stack.callback(_leave, fd)
             fcntl.flock(fd, fcntl.LOCK_SH)
         yield
 
 
-def held_until_s(tie: ManagedService) -> float:
+def held_until_s(service: ManagedService) -> float:
     """Return inf while a job runs, or else when the last one has ended, by `time.monotonic`; 0 if unknown."""
     try:
-        with open(_path(tie), "rb") as file:
+        with open(_path(service), "rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return float(file.read(_TIME_BYTES))
     except BlockingIOError:
@@ -46,5 +46,5 @@ def _leave(fd: int) -> None:
     os.close(fd)
 
 
-def _path(tie: ManagedService) -> str:
-    return f"{tie.runtime_folder}/jobs"
+def _path(service: ManagedService) -> str:
+    return f"{service.runtime_folder}/jobs"

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.system import processes, unit_files
-from polity_cli.units.tie import ManagedService, SupervisorCommand
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
 
 class PendingChange(NamedTuple):
@@ -67,36 +67,36 @@ class PendingChange(NamedTuple):
         return (line.options, line.units) == (self.line.options, self.line.units)
 
 
-def read(tie: ManagedService) -> PendingChange | None:
+def read(service: ManagedService) -> PendingChange | None:
     """Return the record of a service, if it has one. Keys from later versions are ignored."""
     try:
-        fields = json.loads(unit_files.read(_path(tie)))
+        fields = json.loads(unit_files.read(_path(service)))
         return PendingChange(**{name: fields[name] for name in PendingChange._fields if name in fields})
     except (ValueError, TypeError):
         return None
 
 
-def is_add_waiting(tie: ManagedService) -> bool:
+def is_add_waiting(service: ManagedService) -> bool:
     """Return whether there is a record, and the command that wrote it is still running."""
-    change = read(tie)
+    change = read(service)
     return change is not None and processes.is_running(change.add_pid)
 
 
-def as_file(tie: ManagedService, change: PendingChange) -> dict[str, str]:
+def as_file(service: ManagedService, change: PendingChange) -> dict[str, str]:
     """Return the path and text of the record, as in `FileChanges.written`."""
-    return {_path(tie): json.dumps(change._asdict())}
+    return {_path(service): json.dumps(change._asdict())}
 
 
-def write(tie: ManagedService, change: PendingChange) -> None:
+def write(service: ManagedService, change: PendingChange) -> None:
     """Store the record. Raises Unfit."""
-    unit_files.apply(unit_files.FileChanges(as_file(tie, change), []))
+    unit_files.apply(unit_files.FileChanges(as_file(service, change), []))
 
 
-def delete(tie: ManagedService) -> None:
+def delete(service: ManagedService) -> None:
     with suppress(FileNotFoundError):
-        os.unlink(_path(tie))
+        os.unlink(_path(service))
 
 
-def _path(tie: ManagedService) -> str:
+def _path(service: ManagedService) -> str:
     """Return a path outside the supervisor's directory, which does not exist yet before an adoption."""
-    return f"{tie.runtime_folder},change"
+    return f"{service.runtime_folder},change"

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from itertools import combinations, product
 
+from polity_cli.wire.managed_services import Match, compare, disks_in
 from polity_cli.wire.report import WorkReport
-from polity_cli.wire.ties import Match, compare, disks_in
 
 SAME_IDS_HINT = (
     "on each standby, set the IDs that own the files on the disk with `usermod --uid` and `groupmod --gid`. "

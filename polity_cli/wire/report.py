@@ -127,7 +127,7 @@ class WorkReport(NamedTuple):
     flaw_hints: tuple[str, ...] = ()
     disk_sources: tuple[str, ...] = ()
     disk_uuids: tuple[str, ...] = ()
-    """`ties.py` writes and reads these four."""
+    """`managed_services.py` writes and reads these four."""
     account_ids: tuple[str, ...] = ()
     """The uids and gids that the service uses on its disks. See `accounts.py`."""
     mirror: str = ""

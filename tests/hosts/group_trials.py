@@ -14,11 +14,11 @@ from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import starts, unit_watcher
 from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.members import Members
-from polity_cli.units.tie import ManagedService
 
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
 ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
@@ -64,23 +64,23 @@ def crash(unit):
     sh(f"systemctl kill --kill-who=main --signal=KILL {unit}")
 
 
-class Tied:
+class ManagedGroup:
     """Units with the guards of a tie, for which this process stands in as the supervisor."""
 
     def __init__(self, units, restarts=None):
         self.definition = Definition("role", tuple(units), restarts=restarts)
-        self.tie = ManagedService.named_after(self.definition)
-        os.makedirs(self.tie.runtime_folder)
+        self.service = ManagedService.named_after(self.definition)
+        os.makedirs(self.service.runtime_folder)
         for number, (name, text) in enumerate(units.items()):
-            guards = f"[Unit]\nStartLimitIntervalSec=0\nConditionPathExists={self.tie.permit}\n"
-            guards += f"ConditionPathExists={self.tie.turn(number)}\n"
+            guards = f"[Unit]\nStartLimitIntervalSec=0\nConditionPathExists={self.service.permit}\n"
+            guards += f"ConditionPathExists={self.service.turn(number)}\n"
             if not is_mount(name):
                 restart = "on-failure" if ONESHOT in text else "always"
                 guards += f"[Service]\nRestart={restart}\nRestartSec=infinity\n"
             install(name, text + guards)
         # Without a reference from a running unit, systemd forgets the times of a unit that is down.
-        install(self.tie.supervisor, f"[Unit]\nBefore={' '.join(self.definition.services)}\n{SLEEPS}")
-        sh(f"systemctl daemon-reload; systemctl start {self.tie.supervisor}")
+        install(self.service.supervisor, f"[Unit]\nBefore={' '.join(self.definition.services)}\n{SLEEPS}")
+        sh(f"systemctl daemon-reload; systemctl start {self.service.supervisor}")
         self._progress = None
         self._stepping = threading.Lock()
         self.start()
@@ -93,7 +93,7 @@ class Tied:
         self._wakeup = Wakeup()
         self._abandoned = Stop()
         self._is_pinned = False
-        self.group = Group(self.tie, self.definition, self._wakeup.wake)
+        self.group = Group(self.service, self.definition, self._wakeup.wake)
         self._progress = self._progress or self._all_due()
         self.group.apply(ResourceRequest(ResourceGoal.RUN), {})
         self.verdict = run_in_thread("loop", self._loop)
@@ -168,68 +168,72 @@ class Tied:
 @trial
 def crashes_are_restarted_in_place_up_to_the_limit_also_across_an_exec():
     front = f"[Unit]\nBindsTo=db.service\nAfter=db.service\n{SLEEPS}ExecStop=sleep 0.2\n"
-    tied = Tied({"var-db.mount": tmpfs("/var/db"), "db.service": SLEEPS, "front.service": front}, restarts=2)
+    managed = ManagedGroup(
+        {"var-db.mount": tmpfs("/var/db"), "db.service": SLEEPS, "front.service": front}, restarts=2
+    )
     sh("touch /var/db/kept")
-    tied.survives(lambda: crash("db"))
-    assert tied.causes == ["db.service has ended: signal, status 9"]
+    managed.survives(lambda: crash("db"))
+    assert managed.causes == ["db.service has ended: signal, status 9"]
 
     before = [show("db"), show("front")]
-    tied.abandon()
-    tied.start()
-    tied.wait_until(is_up=True)
-    assert ([show("db"), show("front")], tied.ups, tied.restarts) == (before, [True], 1)
+    managed.abandon()
+    managed.start()
+    managed.wait_until(is_up=True)
+    assert ([show("db"), show("front")], managed.ups, managed.restarts) == (before, [True], 1)
 
-    tied.abandon()
+    managed.abandon()
     crash("db")
     until(lambda: show("db", "SubState") == "auto-restart", "the crash")
-    tied.start()
-    tied.wait_until(is_up=True)
+    managed.start()
+    managed.wait_until(is_up=True)
     sh("test -e /var/db/kept; systemctl is-active front")
     crash("db")
-    assert tied.verdict.result(30).endswith("status 9, after 2 restarts in ten minutes")
-    assert not tied.stop().has_killed
-    tied.start()
-    assert tied.restarts == 0
+    assert managed.verdict.result(30).endswith("status 9, after 2 restarts in ten minutes")
+    assert not managed.stop().has_killed
+    managed.start()
+    assert managed.restarts == 0
 
 
 @trial
 def a_restart_ends_the_remains_first_and_is_not_repeated_if_it_fails():
     start = "ExecStartPre=mkdir /run/once\nExecStart=sh -c 'sleep 1234 & wait'"
-    tied = Tied({"once.service": f"[Service]\n{start}\nKillMode=process\n"}, restarts=5)
+    managed = ManagedGroup({"once.service": f"[Service]\n{start}\nKillMode=process\n"}, restarts=5)
     until(lambda: sh("pgrep -xf 'sleep 1234' || :"), "the child")
     crash("once")
-    assert tied.verdict.result(30) == "once.service did not start: ExecStartPre=mkdir ended with 1"
-    assert (tied.restarts, sh("pgrep -xf 'sleep 1234' || :")) == (1, "")
+    assert managed.verdict.result(30) == "once.service did not start: ExecStartPre=mkdir ended with 1"
+    assert (managed.restarts, sh("pgrep -xf 'sleep 1234' || :")) == (1, "")
 
 
 @trial
 def a_pin_leaves_the_members_to_a_person():
     needs_disk = f"{SLEEPS}ExecStartPre=mountpoint /var/pin\n"
-    tied = Tied({"var-pin.mount": tmpfs("/var/pin"), "one.service": needs_disk, "two.service": SLEEPS})
-    tied.pin(True)
+    managed = ManagedGroup(
+        {"var-pin.mount": tmpfs("/var/pin"), "one.service": needs_disk, "two.service": SLEEPS}
+    )
+    managed.pin(True)
     sh("systemctl stop two one var-pin.mount")
-    tied.wait_until(is_up=False)
+    managed.wait_until(is_up=False)
     sh("systemctl start var-pin.mount; systemctl start two; systemctl start one")
-    tied.wait_until(is_up=True)
+    managed.wait_until(is_up=True)
     crash("two")
-    tied.wait_until(is_up=False)
+    managed.wait_until(is_up=False)
     sh("systemctl start two")
-    tied.wait_until(is_up=True)
+    managed.wait_until(is_up=True)
 
     untouched = show("two")
     crash("one")
-    tied.wait_until(is_up=False)
-    tied.pin(False)
-    tied.wait_until(is_up=True)
-    assert (show("two"), tied.causes) == (untouched, [])
+    managed.wait_until(is_up=False)
+    managed.pin(False)
+    managed.wait_until(is_up=True)
+    assert (show("two"), managed.causes) == (untouched, [])
 
-    tied.pin(True)
+    managed.pin(True)
     sh("systemctl stop two one var-pin.mount")
-    tied.wait_until(is_up=False)
-    tied.pin(False)
-    tied.wait_until(is_up=True)
+    managed.wait_until(is_up=False)
+    managed.pin(False)
+    managed.wait_until(is_up=True)
     crash("one")
-    assert "one.service has ended" in tied.verdict.result(30)
+    assert "one.service has ended" in managed.verdict.result(30)
 
 
 @trial
@@ -237,29 +241,31 @@ def a_follower_that_ends_cleanly_has_crashed_unless_it_is_a_task():
     bound = "[Unit]\nBindsTo=lead.service\nAfter=lead.service\n"
     install("aide.service", bound + SLEEPS)
     install("task.service", f"{bound}[Service]\nType=oneshot\nExecStart=true\n")
-    tied = Tied({"lead.service": f"[Unit]\nWants=aide.service task.service\n{SLEEPS}"}, restarts=1)
-    tied.survives(lambda: sh("systemctl restart lead"))
+    managed = ManagedGroup({"lead.service": f"[Unit]\nWants=aide.service task.service\n{SLEEPS}"}, restarts=1)
+    managed.survives(lambda: sh("systemctl restart lead"))
     untouched = show("lead")
     sh("systemctl start aide; systemctl stop aide")
-    tied.wait_until(is_up=False)
-    tied.survives(lambda: sh("systemctl start aide"))
-    assert tied.causes == []
-    tied.survives(lambda: sh("systemctl kill aide"))
+    managed.wait_until(is_up=False)
+    managed.survives(lambda: sh("systemctl start aide"))
+    assert managed.causes == []
+    managed.survives(lambda: sh("systemctl kill aide"))
     assert show("lead") == untouched
     sh("systemctl kill aide")
-    assert tied.verdict.result(30).startswith("aide.service has ended: success")
+    assert managed.verdict.result(30).startswith("aide.service has ended: success")
 
 
 @trial
 def a_restart_of_a_follower_brings_back_those_that_it_has_taken_along():
     install("first.service", f"[Unit]\nBindsTo=head.service\nAfter=head.service\n{SLEEPS}")
     install("second.service", f"[Unit]\nBindsTo=first.service\nAfter=first.service\n{SLEEPS}")
-    tied = Tied({"head.service": f"[Unit]\nWants=first.service second.service\n{SLEEPS}"}, restarts=1)
+    managed = ManagedGroup(
+        {"head.service": f"[Unit]\nWants=first.service second.service\n{SLEEPS}"}, restarts=1
+    )
     sh("systemctl start second")
     before = show("second")
     crash("first")
     until(lambda: show("second") not in ("", before), "the second follower to start again")
-    assert not tied.verdict.done()
+    assert not managed.verdict.done()
 
 
 @trial
@@ -270,10 +276,10 @@ def the_parts_of_a_server_are_watched_and_stop_after_it():
     install("gssd.service", f"{part}ConditionPathExists=/run/keytab\n{SLEEPS}")
     needs = "[Unit]\nRequires=mountd.service\nWants=idmapd.service gssd.service\n"
     stop = "ExecStop=-sh -c 'systemctl is-active mountd idmapd >/run/parts'\n"
-    tied = Tied({"nfs.service": needs + SLEEPS + stop}, restarts=2)
-    tied.survives(lambda: crash("mountd"))
-    tied.survives(lambda: crash("idmapd"))
-    tied.stop()
+    managed = ManagedGroup({"nfs.service": needs + SLEEPS + stop}, restarts=2)
+    managed.survives(lambda: crash("mountd"))
+    managed.survives(lambda: crash("idmapd"))
+    managed.stop()
     assert sh("cat /run/parts").split() == ["active", "active"]
     assert show("idmapd", "ActiveState") == "inactive"
 
@@ -285,20 +291,20 @@ def a_container_under_a_oneshot_unit_is_up_only_while_it_is_seen():
     sh("chmod +x /usr/local/bin/podman")
     install("inner.service", SLEEPS)
     commands = "ExecStart=podman start box\nExecStop=podman stop box\n"
-    tied = Tied({"box.service": ONESHOT + commands}, restarts=1)
-    tied.survives(lambda: crash("inner"))
+    managed = ManagedGroup({"box.service": ONESHOT + commands}, restarts=1)
+    managed.survives(lambda: crash("inner"))
     sh("touch /run/engine-is-down")
     crash("inner")
-    tied.wait_until(is_up=False)
+    managed.wait_until(is_up=False)
     sh("rm /run/engine-is-down")
-    assert tied.verdict.result(30).startswith("the container of box.service has ended")
+    assert managed.verdict.result(30).startswith("the container of box.service has ended")
 
 
 @trial
 def mounts_without_a_device_are_ended_in_every_namespace():
     sh("mkfs.ext4 -q /run/image 8M; ln -s image /run/link; mkdir /var/in")
     image = "[Mount]\nWhat=/run/link\nType=ext4\nOptions=loop\nWhere=/var/image\n"
-    tied = Tied({"var-image.mount": image, "var-memory.mount": tmpfs("/var/memory")})
+    managed = ManagedGroup({"var-image.mount": image, "var-memory.mount": tmpfs("/var/memory")})
 
     def user(script):
         words = ["unshare", "--mount", "sh", "-ec", f"{script}; echo; exec sleep 60 2>&-"]
@@ -308,7 +314,7 @@ def mounts_without_a_device_are_ended_in_every_namespace():
 
     users = [user("mount --move /var/image /var/in; cd /var/in"), user("cd /var/memory")]
     bystander = user("umount /var/memory; mount -t tmpfs tmpfs /var/memory; cd /var/memory")
-    tied.stop()
+    managed.stop()
     assert [process.wait(10) < 0 for process in users] == [True, True]
     assert bystander.poll() is None
     bystander.kill()
@@ -318,15 +324,15 @@ def mounts_without_a_device_are_ended_in_every_namespace():
 def a_kill_is_noted_and_excuses_a_stop_command_that_needs_the_daemon():
     asks = "ExecStop=sh -c 'touch /run/asked; while pgrep -xf sleep.4321; do sleep 0.1; done; exit 1'\n"
     forks = "[Service]\nType=forking\nGuessMainPID=no\nExecStart=sh -c 'sleep 4321 &'\n"
-    tied = Tied({"asked.service": forks + asks})
-    removal = tied.begin_stop()
+    managed = ManagedGroup({"asked.service": forks + asks})
+    removal = managed.begin_stop()
     until(Path("/run/asked").exists, "the stop command")
     removal.kill()
     assert removal.gone.result(30)
     assert removal.has_killed
 
     deaf = "[Service]\nType=forking\nExecStart=sh -c 'trap \"\" TERM; sleep 600 &'\nTimeoutStopSec=0.2\n"
-    assert Tied({"deaf.service": deaf}).stop().has_killed
+    assert ManagedGroup({"deaf.service": deaf}).stop().has_killed
 
 
 @trial

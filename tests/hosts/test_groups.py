@@ -55,14 +55,14 @@ def add(site):
     """Ties on db1 and then on db2, and returns what db1 has said. Afterwards it unties."""
     roles = []
 
-    def tie(words):
+    def add(words):
         first, second = (host.run(f"polity service add {words} --json") for host in site.hosts[:2])
         found = [json.loads(it.stdout) for it in (first, second)]
         assert [it.get("outcome") for it in found] == ["running", "standing_by"], (first, second)
         roles.append(found[0]["role"])
         return first.stderr
 
-    yield tie
+    yield add
     for host in site.hosts:
         site.heal(host) if host.is_on else site.plug_in(host)
     for role in roles:

@@ -33,7 +33,7 @@ while True:
         client.send(data)
 """
 ASK = """from polity_cli.units.supervisor import control
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 print(control.ask(ManagedService.of("fenced.service")).mode)
 """
 SHOP = "[Service]\nExecStart=sh -c 'exec >>/var/data/orders; echo order; exec sleep infinity'\n"

@@ -24,7 +24,7 @@ from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system import systemd
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from tests.support import releases
 from tests.support.shapes import mismatches
 
@@ -125,7 +125,7 @@ def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_pa
 def test_only_a_disk_of_its_service_excuses_a_missing_program(monkeypatch, members, is_missing) -> None:
     line = ["polity", "service", "supervise", "--role=db", "--", *members.split()]
     monkeypatch.setattr(ManagedService, "all", lambda: [ManagedService.of("db.service")])
-    monkeypatch.setattr(ManagedService, "command", lambda tie: line)
+    monkeypatch.setattr(ManagedService, "command", lambda service: line)
     problems = dict(problems_of(JOB._replace(argv=("/srv/no-dump",), with_service="db")))
     assert ("its program is missing or not executable" in problems) == is_missing
 

@@ -14,6 +14,11 @@ from tests.support.releases import exported
 RELEASE = "6dbe0d46"
 _CURRENT = "polity_cli.units.storage.mirror"
 _RELEASED = "polity_cli.units.storage.released_mirror"
+_RENAMED = {
+    "Flaw": "ServiceProblem",
+    "wire.ties": "wire.managed_services",
+}
+"""The current spelling of names that the release's mirror code shares with other packages and the tests."""
 
 
 @cache
@@ -25,8 +30,9 @@ def released_mirror():
     package.mkdir()
     for path in exported(RELEASE, folder).glob("polity_cli/units/storage/mirror/*.py"):
         source = path.read_text().replace(_CURRENT, _RELEASED)
-        # The release imports this class from the current `wire` package under its former name.
-        (package / path.name).write_text(re.sub(r"\bFlaw\b", "ServiceProblem", source))
+        for old, new in _RENAMED.items():
+            source = re.sub(rf"\b{re.escape(old)}\b", new, source)
+        (package / path.name).write_text(source)
     storage.__path__.append(str(folder))
     try:
         import_module(f"{_RELEASED}.storage")

@@ -6,8 +6,8 @@ R3  once all faults are over, the mirror is whole, and the mark says so
 R4  disk maintenance, reloads and failures to inspect the storage stop no service
 R5  on a drained node, a resource that was taken down stays down until the undrain or a reboot
 
-These take the place of G1 in `ties.py`, whose other claims hold too. `--maintenance` draws work on the disks,
-and `--released` runs the mirror code of the release in `released.py`.
+These take the place of G1 in `managed_services.py`, whose other claims hold too. `--maintenance` draws work
+on the disks, and `--released` runs the mirror code of the release in `released.py`.
 """
 
 import sys
@@ -32,10 +32,10 @@ from tests.mirror import pair as kernel
 from tests.mirror.disks import MIB, NamedDisk
 from tests.mirror.pair import Pair
 from tests.mirror.released import released_mirror
+from tests.simulation.runs.managed_services import HOLDER, Act, Care, Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.ties import HOLDER, Act, Care, Script, Ties
 from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import Mount
 
@@ -83,7 +83,7 @@ FAILOVER_TO_A_NEW_DISK = (
 """n1 works alone from about 28 s. DRBD's link is back at 50 s, before n0 has a quorum."""
 
 
-class Mirrored(Ties):
+class Mirrored(ServiceSimulation):
     """The nodes in `old_nodes` run the mirror code from `released.py` until they are upgraded."""
 
     def __init__(self, script, schedule, folder, old_nodes=()):

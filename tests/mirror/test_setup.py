@@ -147,12 +147,12 @@ def test_another_fence_gets_a_warning_unless_drbd_guards_itself(texts, setting, 
 
 
 def test_a_role_and_its_resource_have_the_same_names_on_all_nodes():
-    ties = {"db": {"db2": WorkReport("db", fence="disk", phase="standby", mirror="r0")}}
-    check_name("db", "r0", ties)
-    check_name("mail", "r1", ties)
+    services = {"db": {"db2": WorkReport("db", fence="disk", phase="standby", mirror="r0")}}
+    check_name("db", "r0", services)
+    check_name("mail", "r1", services)
     for role, resource in (("db", "r1"), ("mail", "r0")):
         with pytest.raises(BadInput, match="db uses the DRBD resource r0 on db2"):
-            check_name(role, resource, ties)
+            check_name(role, resource, services)
 
 
 def test_a_handler_that_fails_refuses_even_without_standard_streams():

@@ -4,8 +4,8 @@ import pytest
 
 from tests.mirror import model
 from tests.mirror.simulation import Fault, draw, play
+from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Care
 
 
 @pytest.mark.release

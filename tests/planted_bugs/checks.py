@@ -21,7 +21,7 @@ from tests.model.parallel import Case, space_of
 from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
-from tests.simulation.runs import double_mounts, reserved, rollbacks, stops, ties
+from tests.simulation.runs import double_mounts, managed_services, reserved, rollbacks, stops
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate
@@ -162,11 +162,11 @@ class Runs:
         simulate(self.schedule.seed, self.schedule)
 
 
-class TiedRuns(Runs):
+class ManagedRuns(Runs):
     """Simulates a written script of `polity service`."""
 
     def play(self) -> None:
-        ties.play(self.schedule)
+        managed_services.play(self.schedule)
 
 
 class StopRuns(Runs):
@@ -244,7 +244,7 @@ class MirrorModel:
 
 
 @dataclass(frozen=True)
-class RandomTies:
+class RandomServices:
     """Simulates random schedules of a tie's members, until one breaks this claim.
 
     The search begins at the seed `first`. That saves time if it is one that has found the bug before.
@@ -259,10 +259,12 @@ class RandomTies:
 
     def run(self, *, with_trace: bool = True) -> Finding:
         for tried, seed in enumerate(range(self.first, self.first + self.most), 1):
-            found = TiedRuns(self.draw(seed), self.breaks).run()
+            found = ManagedRuns(self.draw(seed), self.breaks).run()
             if found.violation.startswith(self.breaks):
                 return found._replace(effort=f"{tried:,} schedule{'s' if tried > 1 else ''}")
         return Finding(f"{self.most:,} schedules")
 
 
-Check = ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns | RandomTies | MirrorModel
+Check = (
+    ModelCheck | RandomSchedules | RandomScripts | Directed | Runs | RandomRuns | RandomServices | MirrorModel
+)

@@ -6,8 +6,8 @@ from polity_cli.units.supervisor import double_mounts
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from tests.planted_bugs.checks import DoubleMountRuns
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed_services import Act, Mistake, Script
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Act, Mistake, Script
 
 PAUSE = Incident(6.0, "n0", Kind.PAUSE, ("20",))
 UNBLOCK = Incident(6.0, "n0", Mistake.UNBLOCK)

@@ -14,26 +14,26 @@ from polity_cli.units.setup import failed_adoption
 from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules, working
-from tests.planted_bugs.checks import RandomTies, RollbackRuns, StopRuns
+from tests.planted_bugs.checks import RandomServices, RollbackRuns, StopRuns
 from tests.planted_bugs.decisions import alter_decisions, alter_facts
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs import stops
+from tests.simulation.runs.managed_services import draw_change
 from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs
 from tests.simulation.runs.rollbacks import draw_early_failure, draw_late_failure, draw_warm_up
-from tests.simulation.runs.ties import draw_change
 
 
-@bug(RandomTies("M1"))
+@bug(RandomServices("M1"))
 def a_service_is_not_bound_to_its_mounts(patch):
     patch.setattr(service, "_need_of", lambda mount: "")
 
 
-@bug(RandomTies("M2", first=56))
+@bug(RandomServices("M2", first=56))
 def only_the_starts_of_polity_get_the_start_period(patch):
     patch.setattr(UnitSnapshot, "latest_s", lambda *_: 0.0)
 
 
-@bug(RandomTies("M3"))
+@bug(RandomServices("M3"))
 def a_unit_with_a_job_counts_as_up(patch):
     shipped = UnitSnapshot.why_not_up.fget
 
@@ -43,14 +43,14 @@ def a_unit_with_a_job_counts_as_up(patch):
     patch.setattr(UnitSnapshot, "why_not_up", property(why_not_up))
 
 
-@bug(RandomTies("M4", first=86))
+@bug(RandomServices("M4", first=86))
 def a_blocked_role_makes_its_supervisors_deaf(patch):
     patch.setattr(request_rules, "answered_in_time", lambda decision, facts: decision)
     for mode in (Mode.BLOCKED, Mode.AWAITING_LOCK):
         alter_facts(patch, mode, lambda facts: facts._replace(pending=None))
 
 
-@bug(RandomTies("M5"))
+@bug(RandomServices("M5"))
 def a_pin_leaves_the_timer_of_systemd_running(patch):
     shipped = deadlines.under_pin
 
@@ -60,37 +60,37 @@ def a_pin_leaves_the_timer_of_systemd_running(patch):
     patch.setattr(deadlines, "under_pin", under_pin)
 
 
-@bug(RandomTies("M6"))
+@bug(RandomServices("M6"))
 def a_start_under_a_pin_is_left_to_systemd(patch):
     patch.setattr(starts, "_complete_start", lambda unit, progress, *_: starts.StartStep(progress))
 
 
-@bug(RandomTies("M6", first=34))
+@bug(RandomServices("M6", first=34))
 def a_stop_is_not_noted_for_the_next_program(patch):
     patch.setattr(Group, "note_stop", lambda *_: None)
 
 
-@bug(RandomTies("J1", most=12, draw=draw_disk_jobs))
+@bug(RandomServices("J1", most=12, draw=draw_disk_jobs))
 def an_unmount_does_not_wait_for_jobs(patch):
     patch.setattr(disk_jobs, "running", lambda service: {})
 
 
-@bug(RandomTies("J1", first=3, most=40, draw=draw_disk_jobs))
+@bug(RandomServices("J1", first=3, most=40, draw=draw_disk_jobs))
 def a_job_is_not_killed_when_time_runs_out(patch):
     patch.setattr(disk_jobs, "kill", lambda service: [])
 
 
-@bug(RandomTies("J1", first=3, most=40, draw=draw_disk_jobs))
+@bug(RandomServices("J1", first=3, most=40, draw=draw_disk_jobs))
 def a_new_supervisor_does_not_see_running_jobs(patch):
     patch.setattr(disk_jobs, "_prefix", lambda service: f"{service.runtime_folder}/job-")
 
 
-@bug(RandomTies("G5", most=12, draw=draw_change))
+@bug(RandomServices("G5", most=12, draw=draw_change))
 def a_broken_added_unit_stops_the_group(patch):
     patch.setattr(changes, "failure_to_roll_back", lambda *_: "")
 
 
-@bug(RandomTies("M6", most=12, draw=draw_change))
+@bug(RandomServices("M6", most=12, draw=draw_change))
 def a_rollback_counts_as_a_stop_by_hand(patch):
     patch.setattr(changes, "step_during_rollback", lambda progress, _: starts.StartStep(progress))
 
@@ -115,12 +115,12 @@ def a_rollback_ignores_the_start_period(patch):
     patch.setattr(PendingChange, "must_stay_healthy", True)
 
 
-@bug(RandomTies("G5", draw=draw_backups))
+@bug(RandomServices("G5", draw=draw_backups))
 def a_cold_backup_moves_the_role(patch):
     patch.setattr(starts, "is_stopped_for_job", lambda *_: False)
 
 
-@bug(RandomTies("M6", first=16, most=40, draw=draw_backups))
+@bug(RandomServices("M6", first=16, most=40, draw=draw_backups))
 def a_short_job_leaves_no_trace(patch):
     patch.setattr(job_lock, "_leave", os.close)
 

@@ -11,8 +11,8 @@ from tests.mirror import model, pair
 from tests.mirror.simulation import FAILOVER_TO_A_NEW_DISK, DiskWork, Fault, draw_maintenance
 from tests.planted_bugs.checks import MirrorModel, MirrorRuns
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed_services import Act, Care
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Act, Care
 
 _CUT = Incident(4.0, "all", Fault.LINK, ("12",))
 _ISOLATED = (_CUT, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(16.0, "all", Kind.CLEAR))

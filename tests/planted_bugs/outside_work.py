@@ -4,18 +4,18 @@ from polity_cli.units.members import engines, login_sessions
 from polity_cli.units.members.kinds.service import ServiceKind
 from polity_cli.units.members.kinds.stack import StackKind
 from polity_cli.units.members.states import time_of
-from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed.units import STACK, WITH_SESSION
+from tests.simulation.runs.managed_services import Mistake, Script
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.units import STACK, WITH_SESSION
-from tests.simulation.runs.ties import Mistake, Script
 
 CUT = Incident(6.0, "n0", Kind.PART, ("n0",))
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("15",))
 
 
 def _finds(breaks, unit, incident, fence="watchdog", **options):
-    return TiedRuns(Script((incident,), fences=(fence, fence), units=(unit,), **options), breaks)
+    return ManagedRuns(Script((incident,), fences=(fence, fence), units=(unit,), **options), breaks)
 
 
 @bug(_finds("G1", WITH_SESSION, CUT))

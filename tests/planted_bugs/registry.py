@@ -58,7 +58,7 @@ def all_bugs() -> dict[str, Bug]:
         "outside_work",
         "running_work",
         "mirrors",
-        "ties",
+        "managed_services",
         "members",
         "reservations",
         "double_mounts",

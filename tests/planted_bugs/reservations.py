@@ -9,9 +9,9 @@ from polity_cli.units.supervisor.record import Mode
 from tests.planted_bugs.checks import ReservedRuns
 from tests.planted_bugs.decisions import alter_facts
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed_services import Act
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.reserved import OWN_SUCCESSOR, TWO_PATHS, Pause, San, Scene
-from tests.simulation.runs.ties import Act
 
 CUT = Incident(3.0, "n0", Kind.PART, ("n0",))
 FORGETS = Incident(3.0, "n0", San.RESTART)

@@ -19,19 +19,19 @@ from polity_cli.units.supervisor.rules.decide import RULES
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Transition
 from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor import Supervisor
-from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed.deeds import Removal
+from tests.simulation.runs.managed_services import Care, Mistake, Repair, Script
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Removal
-from tests.simulation.runs.ties import Care, Mistake, Repair, Script
 
 PIN = Incident(5.0, "n0", Care.PIN)
 UNPIN = Incident(8.0, "n0", Care.UNPIN)
 
 
 def _finds(breaks, *incidents, **options):
-    return TiedRuns(Script(incidents, **options), breaks)
+    return ManagedRuns(Script(incidents, **options), breaks)
 
 
 def _cut(at_s):

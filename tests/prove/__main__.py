@@ -36,10 +36,10 @@ from tests.simulation.runs import (
     green_bugs,
     maintenance,
     maintenance_bugs,
+    managed_services,
     retry_bugs,
     status,
     status_bugs,
-    ties,
 )
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.member_schedules import draw_members
@@ -75,7 +75,7 @@ def _protocol(args: argparse.Namespace) -> Iterator[Row]:
 
 def _work(args: argparse.Namespace) -> Iterator[Row]:
     yield from beats(args.beats, jobs=args.jobs)
-    yield from tied_work(args.ties, jobs=args.jobs)
+    yield from service_groups(args.ties, jobs=args.jobs)
     yield from outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs)
     yield from evidence(args.green, with_bugs=not args.without_bugs, jobs=args.jobs)
     yield from drains(args.drains, with_bugs=not args.without_bugs, jobs=args.jobs)
@@ -203,16 +203,16 @@ def beats(count: int, *, jobs: int) -> Iterator[Row]:
             yield Row(f"S6, T2-T5: random runs with beats, {name}", found.effort, result, not found.violation)
 
 
-def tied_work(count: int, *, jobs: int) -> Iterator[Row]:
+def service_groups(count: int, *, jobs: int) -> Iterator[Row]:
     draws = {
-        "faults": ties.draw,
-        "pins and replacements": ties.draw_care,
-        "disk pins": ties.draw_disk,
+        "faults": managed_services.draw,
+        "pins and replacements": managed_services.draw_care,
+        "disk pins": managed_services.draw_disk,
         "members": draw_members,
     }
     for name, draw in draws.items():
         with multiprocessing.get_context("fork").Pool(jobs) as pool:
-            failures = pool.imap(partial(ties.failure_of, draw=draw), range(count))
+            failures = pool.imap(partial(managed_services.failure_of, draw=draw), range(count))
             failure = next(filter(None, failures), "")
         if failure:
             print(failure)

@@ -54,12 +54,12 @@ def test_the_latest_lost_quorums_outlast_their_runs(board):
 
 
 def test_a_double_mount_outlasts_a_new_line_a_good_start_and_the_agent_until_it_is_cleared(board, clock):
-    tie = WEB._replace(origin="tie", members=("srv.mount",))
-    run(board, tie._replace(mounted_beside="db2"))
+    service = WEB._replace(origin="tie", members=("srv.mount",))
+    run(board, service._replace(mounted_beside="db2"))
     restarted = ReportStore()
     restarted.restore(board.remembered().values())
     with restarted.connection() as tell:
-        tell(tie._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
+        tell(service._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
         clock[0] += STEADY_S
         assert [work.mounted_beside for work in report(restarted).work] == ["db2"]
         restarted.topics[CLEAR].answer({"role": "web", "keeps_tie": True})

@@ -19,7 +19,7 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.setup import not_carried
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import FileChanges, apply
-from polity_cli.units import tie
+from polity_cli.units import managed_service
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
 from polity_cli.units.members import cgroup
@@ -59,11 +59,11 @@ class PaperNode:
 
     def options(self) -> list[tuple[str, ...]]:
         """Return the options of each role, as the node's report would have them."""
-        ties = [
-            described(tie.SupervisorCommand.of(found.command()).shared_options())
-            for found in tie.ManagedService.all()
+        services = [
+            described(managed_service.SupervisorCommand.of(found.command()).shared_options())
+            for found in managed_service.ManagedService.all()
         ]
-        return [*ties, *(report_of(units.definition()).options for units in JobUnits.all())]
+        return [*services, *(report_of(units.definition()).options for units in JobUnits.all())]
 
     def wipe(self) -> None:
         shutil.rmtree(self.folder)
@@ -100,7 +100,7 @@ def paper_node(root: Path):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", os.environ["PATH"])  # `job add` changes it
         patch.setattr(systemd, "FOLDER", str(node.folder))
-        patch.setattr(tie, "FOLDER", str(node.folder))
+        patch.setattr(managed_service, "FOLDER", str(node.folder))
         patch.setattr(layout, "LASTING_FOLDER", str(root / "lasting"))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)

@@ -4,8 +4,10 @@ from polity_cli.wire.report import NodeReport, WorkReport
 from tests.status.facts import NOW, judge
 
 DAY = 86_400
-TIE = WorkReport("web", "service", "tie", lease_s=10, members=("web.service",), fence="none", phase="standby")
-UP = TIE._replace(phase="up", seat="web", term=1)
+MANAGED_SERVICE = WorkReport(
+    "web", "service", "tie", lease_s=10, members=("web.service",), fence="none", phase="standby"
+)
+UP = MANAGED_SERVICE._replace(phase="up", seat="web", term=1)
 ADDED = WorkReport("backup", "job", "timer", line="0 3 * * *", zone="UTC", scheduled_at=NOW - 9 * DAY)
 
 

@@ -8,10 +8,10 @@ from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.jobs.inventory import report_of
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.units.tie import ManagedService, SupervisorCommand
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.wire.report import WorkReport, described, options_of
 from tests.setup.paper_node import paper_node
-from tests.status.evidence import ADDED, TIE, judged, node
+from tests.status.evidence import ADDED, MANAGED_SERVICE, judged, node
 from tests.status.facts import NOW, held, job, service
 
 WEB = "service add web --role web"
@@ -28,10 +28,12 @@ def reported(tmp_path):
         paper.add(*shlex.split(line))
         for units in JobUnits.all():
             work = report_of(units.definition())._replace(failure="", scheduled_at=NOW - 10**6)
-        for tie in ManagedService.all():
-            options = described(SupervisorCommand.of(tie.command()).shared_options())
-            definition = tie.definition()
-            work = TIE._replace(members=definition.members, prefer=definition.prefer or "", options=options)
+        for managed_service in ManagedService.all():
+            options = described(SupervisorCommand.of(managed_service.command()).shared_options())
+            definition = managed_service.definition()
+            work = MANAGED_SERVICE._replace(
+                members=definition.members, prefer=definition.prefer or "", options=options
+            )
         return WorkReport.of(work.data())
 
     with paper_node(tmp_path) as paper:
@@ -110,14 +112,14 @@ def test_an_option_of_the_future_is_compared_and_stays_secret(reported):
     definition = JobUnits.of("backup").definition()
     jobs = [report_of(definition._replace(options={"pin": value})) for value in ("4711", "0815")]
     lines = [SupervisorCommand(["polity"], [f"--pin={value}"], ["web.service"]) for value in ("4711", "0815")]
-    ties = [TIE._replace(options=described(line.shared_options())) for line in lines]
-    for works in (jobs, ties):
+    services = [MANAGED_SERVICE._replace(options=described(line.shared_options())) for line in lines]
+    for works in (jobs, services):
         assert warnings(*works)[0].endswith(": --pin variant 1 on db1, but variant 2 on db2")
         assert options_of(works[0])["--pin"].text == ""
 
 
 def test_a_node_that_reports_no_options_is_not_compared_in_them(reported):
-    assert warnings(reported(f"{WEB} --health-cmd true"), TIE) == []
+    assert warnings(reported(f"{WEB} --health-cmd true"), MANAGED_SERVICE) == []
     new = [reported(f"{BACKUP} --retries {retries} true") for retries in (1, 2)]
     assert warnings(new[0], ADDED) == []
     assert warnings(new[0], ADDED, new[1]) == [

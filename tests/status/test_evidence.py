@@ -5,7 +5,7 @@ import pytest
 from polity_cli.client.reports import cluster_time
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status.judge import VoterHealth
-from tests.status.evidence import ADDED, DAY, TIE, UP, judged, kinds, node
+from tests.status.evidence import ADDED, DAY, MANAGED_SERVICE, UP, judged, kinds, node
 from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, ended, held, job, service
 
 TYPED = ADDED._replace(origin="run", called_at=SLOT_AT + 1)
@@ -14,31 +14,39 @@ TYPED = ADDED._replace(origin="run", called_at=SLOT_AT + 1)
 @pytest.mark.parametrize(
     ("standby", "expected", "words"),
     [
-        (node(TIE), [], ""),
+        (node(MANAGED_SERVICE), [], ""),
         (None, [], ""),
         (node(), [], ""),
         (
-            node(TIE._replace(failure="nginx ended with 1")),
+            node(MANAGED_SERVICE._replace(failure="nginx ended with 1")),
             ["no_standby", "unfit"],
             "polity clear --node db2 web",
         ),
         (
-            node(TIE, write_error="full"),
+            node(MANAGED_SERVICE, write_error="full"),
             ["cannot_write", "no_standby", "unfit"],
             "db2 cannot write: full",
         ),
         (node(pending_s=9), ["cannot_write", "no_standby", "unfit"], "hangs"),
-        (node(TIE, config_error="?"), ["bad_config", "no_standby", "unfit"], "`polity doctor` on db2"),
-        (node(TIE._replace(phase="ended")), ["no_standby"], "`polity service add`"),
-        (node(TIE._replace(phase="stopped")), ["no_standby"], "`systemctl start web.service`"),
-        (node(TIE._replace(phase="blocked", why="/srv is busy")), ["no_standby", "stray"], "/srv is busy"),
-        (node(TIE, free_bytes=1 << 20, size_bytes=1 << 30), ["low_disk"], "1 MB"),
-        (node(TIE, free_bytes=1 << 31, size_bytes=1 << 40), [], ""),
-        (node(TIE, clock_at=NOW - 600), ["clock"], "db2 is 10 min behind"),
-        (node(TIE._replace(lease_s=3)), ["differs"], "lease 10 s on db1, but 3 s on db2"),
-        (node(TIE._replace(fence="manual")), ["differs"], "manual on db2"),
-        (node(TIE._replace(members=("srv.mount", "web.service"))), ["differs"], "srv.mount"),
-        (node(TIE._replace(role="shop")), ["two_roles"], "web on db1, but shop on db2"),
+        (
+            node(MANAGED_SERVICE, config_error="?"),
+            ["bad_config", "no_standby", "unfit"],
+            "`polity doctor` on db2",
+        ),
+        (node(MANAGED_SERVICE._replace(phase="ended")), ["no_standby"], "`polity service add`"),
+        (node(MANAGED_SERVICE._replace(phase="stopped")), ["no_standby"], "`systemctl start web.service`"),
+        (
+            node(MANAGED_SERVICE._replace(phase="blocked", why="/srv is busy")),
+            ["no_standby", "stray"],
+            "/srv is busy",
+        ),
+        (node(MANAGED_SERVICE, free_bytes=1 << 20, size_bytes=1 << 30), ["low_disk"], "1 MB"),
+        (node(MANAGED_SERVICE, free_bytes=1 << 31, size_bytes=1 << 40), [], ""),
+        (node(MANAGED_SERVICE, clock_at=NOW - 600), ["clock"], "db2 is 10 min behind"),
+        (node(MANAGED_SERVICE._replace(lease_s=3)), ["differs"], "lease 10 s on db1, but 3 s on db2"),
+        (node(MANAGED_SERVICE._replace(fence="manual")), ["differs"], "manual on db2"),
+        (node(MANAGED_SERVICE._replace(members=("srv.mount", "web.service"))), ["differs"], "srv.mount"),
+        (node(MANAGED_SERVICE._replace(role="shop")), ["two_roles"], "web on db1, but shop on db2"),
     ],
 )
 def test_what_speaks_against_a_standby(standby, expected, words):
@@ -69,9 +77,11 @@ def test_a_holder_is_not_its_own_standby():
 
 
 def test_a_service_that_no_node_was_ever_fit_for_is_down():
-    unfit = TIE._replace(phase="unfit", why="no watchdog device", phase_s=60)
+    unfit = MANAGED_SERVICE._replace(phase="unfit", why="no watchdog device", phase_s=60)
     assert kinds(judged([], node(unfit))) == ["down", "unfit"]
-    assert kinds(judged([], node(TIE._replace(phase="ended"), TYPED))) == [], "these roles are retired"
+    assert kinds(judged([], node(MANAGED_SERVICE._replace(phase="ended"), TYPED))) == [], (
+        "these roles are retired"
+    )
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.run.slots.runs import SlotOutcome
-from tests.status.evidence import ADDED, TIE, UP, judged, kinds, node
+from tests.status.evidence import ADDED, MANAGED_SERVICE, UP, judged, kinds, node
 from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, judge, seat
 
 WITH = ADDED._replace(with_service="web")
@@ -18,11 +18,17 @@ def said(work):
 @pytest.mark.parametrize(
     ("nodes", "cause"),
     [
-        ([node(WITH, TIE), node(WITH, TIE._replace(phase="blocked"))], "no node reports web as up"),
-        ([node(WITH, TIE), node(LONG_UP)], "web is up on db2, which does not have the job"),
+        (
+            [node(WITH, MANAGED_SERVICE), node(WITH, MANAGED_SERVICE._replace(phase="blocked"))],
+            "no node reports web as up",
+        ),
+        ([node(WITH, MANAGED_SERVICE), node(LONG_UP)], "web is up on db2, which does not have the job"),
         ([node(WITH._replace(failure="its timer is stopped"), LONG_UP)], "the job: its timer is stopped"),
         ([node(WITH, UP._replace(phase_s=60))], "web was not yet up on db1"),
-        ([node(WITH, TIE), node(WITH._replace(line="@yearly"), LONG_UP)], "has the schedule '@yearly'"),
+        (
+            [node(WITH, MANAGED_SERVICE), node(WITH._replace(line="@yearly"), LONG_UP)],
+            "has the schedule '@yearly'",
+        ),
         ([node(WITH, LONG_UP)], f"it last ran for {YESTERDAY}"),
     ],
 )
@@ -41,9 +47,9 @@ def test_a_service_that_stays_on_a_drained_node_explains_a_miss():
 @pytest.mark.parametrize(
     ("nodes", "expected"),
     [
-        ([node(WITH, UP), node(WITH, TIE), node()], []),
-        ([node(WITH, UP), node(WITH), node(TIE._replace(phase="ended"))], []),
-        ([node(WITH, UP), node(WITH), node(TIE)], [("apart", "db3")]),
+        ([node(WITH, UP), node(WITH, MANAGED_SERVICE), node()], []),
+        ([node(WITH, UP), node(WITH), node(MANAGED_SERVICE._replace(phase="ended"))], []),
+        ([node(WITH, UP), node(WITH), node(MANAGED_SERVICE)], [("apart", "db3")]),
         ([node(WITH), node(WITH)], [("apart", None)]),
     ],
 )

@@ -3,10 +3,10 @@
 import pytest
 
 from polity_cli.consensus.tenure import PAUSED
-from tests.status.evidence import TIE, UP, judged, node
+from tests.status.evidence import MANAGED_SERVICE, UP, judged, node
 from tests.status.facts import crashes, held, service, vacated
 
-GROUP = TIE._replace(members=("lvm.service", "data.mount", "web.service"))
+GROUP = MANAGED_SERVICE._replace(members=("lvm.service", "data.mount", "web.service"))
 RESUMED = service(held("db1"), held(PAUSED, 100), vacated("resumed", 50), waiting=[])
 
 
@@ -38,7 +38,7 @@ def test_the_repair_hint_blocks_starts_if_all_nodes_support_that(is_standby_upgr
 
 
 def test_a_resumed_service_is_started_on_a_node_that_has_it():
-    (problem,) = judged([RESUMED], node(), node(TIE._replace(phase="ended"))).problems
+    (problem,) = judged([RESUMED], node(), node(MANAGED_SERVICE._replace(phase="ended"))).problems
     assert "`polity service add` command again on db2" in problem.hint
     assert PAUSED not in problem.text + problem.hint
 
@@ -52,8 +52,8 @@ def test_forgetting_a_service_is_only_spelled_out_if_all_nodes_have_reported(sil
 @pytest.mark.parametrize(("successor", "state"), [("db2", "starting"), (PAUSED, "paused")])
 def test_a_stop_is_shown_and_keeps_the_state_that_scripts_know(successor, state):
     facts = service(held("db1"), held(successor, 2), left_on="db1")
-    work = judged([facts], node(UP._replace(phase="stopping")), node(TIE))
+    work = judged([facts], node(UP._replace(phase="stopping")), node(MANAGED_SERVICE))
     assert "web is stopping" in work.headline
     assert "starting" not in work.headline
     assert work.services[0].data()["state"] == state
-    assert judged([facts], None, node(TIE)).services[0].stopping_on is None
+    assert judged([facts], None, node(MANAGED_SERVICE)).services[0].stopping_on is None

@@ -5,7 +5,7 @@ import pytest
 from polity_cli.cli.services import listing as service_list
 from polity_cli.http.metrics import _work
 from polity_cli.run.pins import Pin
-from tests.status.evidence import TIE, UP, judged, kinds, node
+from tests.status.evidence import MANAGED_SERVICE, UP, judged, kinds, node
 from tests.status.facts import NOW, held, service
 
 PIN = Pin("db1", "new switch", NOW - 60)
@@ -39,18 +39,18 @@ UNMOUNTED = UP._replace(
     ],
 )
 def test_the_problems_of_a_service_in_care(facts, holder, expected):
-    assert kinds(judged([facts], holder, node(TIE))) == expected
+    assert kinds(judged([facts], holder, node(MANAGED_SERVICE))) == expected
 
 
 def test_a_pin_shows_with_its_reason():
-    work = judged([service(held("db1"), pin=PIN)], node(PINNED), node(TIE))
+    work = judged([service(held("db1"), pin=PIN)], node(PINNED), node(MANAGED_SERVICE))
     assert work.headline.endswith("web is pinned")
     (metric,) = (found for found in _work(work.data()) if "pinned" in found.name)
     assert metric.samples[0][1:3] == ({"role": "web", "reason": "new switch"}, PIN.since)
 
 
 def test_a_pinned_service_that_is_stopped_shows_as_stopped():
-    work = judged([service(held("db1"), pin=PIN)], node(STOPPED), node(TIE))
+    work = judged([service(held("db1"), pin=PIN)], node(STOPPED), node(MANAGED_SERVICE))
     (row,) = work.services
     assert (row.state, row.is_up, kinds(work)) == ("stopped", False, ["pinned_down"])
     assert work.headline == "web is stopped; web is pinned; 1 warning"
@@ -61,7 +61,7 @@ def test_a_pinned_service_that_is_stopped_shows_as_stopped():
 @pytest.mark.parametrize("is_pinned", [False, True])
 def test_a_service_without_its_mount_is_an_error_and_nothing_else(is_pinned):
     holder = node(UNMOUNTED._replace(is_pinned=is_pinned, is_down=is_pinned))
-    standby = node(TIE._replace(members=UNMOUNTED.members))
+    standby = node(MANAGED_SERVICE._replace(members=UNMOUNTED.members))
     work = judged([service(held("db1"), pin=PIN if is_pinned else None)], holder, standby)
     (problem,) = work.problems
     assert (problem.level, problem.kind, problem.node) == ("error", "without_mount", "db1")

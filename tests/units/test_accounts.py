@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.status.judge_ties import judge_ties
+from polity_cli.status.setup_problems import find_setup_problems
 from polity_cli.units.guards import accounts
+from polity_cli.wire.managed_services import Disk, Findings
 from polity_cli.wire.report import NodeReport, WorkReport
-from polity_cli.wire.ties import Disk, Findings
 
 
 def report(ids, uuid):
@@ -27,7 +27,7 @@ def report(ids, uuid):
     ],
 )
 def test_ids_are_compared_between_nodes_with_the_same_disk(ids, uuid, expected):
-    problems = judge_ties({"db1": report(("uid:pg=7", "gid:pg=7"), "a"), "db2": report(ids, uuid)})
+    problems = find_setup_problems({"db1": report(("uid:pg=7", "gid:pg=7"), "a"), "db2": report(ids, uuid)})
     assert [problem.text.partition(": ")[2] for problem in problems] == expected
 
 

@@ -12,23 +12,23 @@ from polity_cli.units.fences.interface import FenceTiming
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.fences.watchdog import UNIT, Watchdog, WatchdogFence
 from polity_cli.units.guards import layout
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.fence import Fence
 from tests.setup.paper_node import paper_node
 
-TIE = ManagedService.of("web")
+SERVICE = ManagedService.of("web")
 ROLE = Bounds.of_lease(10)
 
 
 def test_each_name_has_a_fence_and_only_the_manual_one_waits_for_a_person():
-    fences = fences_of(TIE)
+    fences = fences_of(SERVICE)
     assert [name for name in Fence if not fences[name].lapses] == [Fence.MANUAL]
 
 
 def test_an_unknown_fence_is_not_taken_for_none():
     assert Definition("web", ()).fence_kind is Fence.NONE
     with pytest.raises(Unfit, match="does not support"):
-        fence_of(TIE, Definition("web", (), fence="moat"))
+        fence_of(SERVICE, Definition("web", (), fence="moat"))
 
 
 def test_a_claim_ends_so_early_that_the_reset_precedes_the_end_of_the_lock():
@@ -53,8 +53,8 @@ def test_the_last_tie_removes_the_unit_of_its_fence(tmp_path):
     with paper_node(tmp_path) as node:
         for name in ("web", "db"):
             node.add("service", "add", name, "--fence=watchdog")
-        assert f"Wants={UNIT}\nAfter={UNIT}\n" in (node.folder / TIE.supervisor).read_text()
-        apply(layout.plan(TIE, {}))
+        assert f"Wants={UNIT}\nAfter={UNIT}\n" in (node.folder / SERVICE.supervisor).read_text()
+        apply(layout.plan(SERVICE, {}))
         assert (node.folder / UNIT).exists()
         apply(layout.plan(ManagedService.of("db"), {}))
         assert not (node.folder / UNIT).exists()

@@ -7,17 +7,17 @@ import pytest
 from polity_cli.system.unit_files import FileChanges
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout, repair, unit_texts
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.mount import is_mounted_with_all
-from polity_cli.units.tie import ManagedService
 
-TIE = ManagedService.of("web")
+SERVICE = ManagedService.of("web")
 
 
 @pytest.mark.parametrize(("shown", "is_lifted"), [("", False), ("30s", True), ("infinity", True)])
 def test_the_longest_delay_of_a_restart_is_lifted_where_systemd_has_one(shown, is_lifted):
     state = defaultdict(str, RestartMaxDelayUSec=shown)
-    text = unit_texts.member(TIE, Definition("web", ("web.service",)), "web.service", state)
+    text = unit_texts.member(SERVICE, Definition("web", ("web.service",)), "web.service", state)
     assert ("RestartMaxDelaySec=infinity\nRestartSteps=0\n" in text) == is_lifted
 
 
@@ -71,11 +71,11 @@ def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch
     (tmp_path / "foreign").write_text(other.condition)
     planned = FileChanges({"missing": "new", "edited": "new", "foreign": "new"}, ["surplus"])
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(ManagedService, "all", lambda: [TIE, other])
+    monkeypatch.setattr(ManagedService, "all", lambda: [SERVICE, other])
     monkeypatch.setattr(ManagedService, "command", lambda _: list(command))
     monkeypatch.setattr(layout, "wanted_files", lambda *_: planned.written)
     monkeypatch.setattr(layout, "plan", lambda *_: planned)
-    own = repair.Repair(TIE)
+    own = repair.Repair(SERVICE)
 
     def changed(load_state="loaded"):
         return own.changes({"web.service": {"LoadState": load_state, "FragmentPath": "/web.service"}}).paths

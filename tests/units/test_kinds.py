@@ -10,18 +10,18 @@ import pytest
 from polity_cli.errors import Unfit
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.containers import Container
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.sight import ResourceObservation
-from polity_cli.units.tie import ManagedService
 from tests.setup.paper_node import paper_node
 
-TIE = ManagedService.of("web")
+SERVICE = ManagedService.of("web")
 WEB = "web.service"
 
 
 def drop_in(*units):
-    return unit_texts.member(TIE, Definition("web", units), WEB, defaultdict(str))
+    return unit_texts.member(SERVICE, Definition("web", units), WEB, defaultdict(str))
 
 
 def test_a_service_needs_only_the_mounts_before_it():
@@ -59,7 +59,7 @@ def test_a_service_can_be_dropped_although_it_is_part_of_the_mount(tmp_path):
 
 
 def test_only_a_named_service_is_lost_without_a_process():
-    members = Members(TIE, Definition("web", (WEB,)))
+    members = Members(SERVICE, Definition("web", (WEB,)))
     state = defaultdict(str, ActiveState="active", SubState="exited", Type="forking")
     assert members.sight(WEB, state) == ResourceObservation(lost="web.service has no process left")
     assert members.sight("follower.service", state) == ResourceObservation()
@@ -75,7 +75,7 @@ def test_a_container_is_remembered_for_one_term(tmp_path, monkeypatch):
             "Type": "oneshot",
             "ExecStart": start,
         }
-        members = Members(TIE, Definition("web", (WEB,)))
+        members = Members(SERVICE, Definition("web", (WEB,)))
         state = members.look()[WEB]
         assert members.sight(WEB, state) == ResourceObservation()
         assert members.sight(WEB, state).doubt

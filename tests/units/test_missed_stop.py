@@ -4,8 +4,8 @@ import pytest
 
 from polity_cli.system import systemd
 from polity_cli.system.stop import Stop
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.supervisor.program import _notice_missed_stop
-from polity_cli.units.tie import ManagedService
 
 
 @pytest.mark.parametrize("state", ["active", "reloading", "deactivating"])

@@ -9,10 +9,10 @@ import pytest
 from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup import outcome
 from polity_cli.units.setup.supervisor_state import SupervisorState
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 STARTING = Record(Mode.RUNNING, phase="starting", why_not_up="web.service is activating")
 UP = Record(Mode.RUNNING, phase="up", up_since_s=inf)

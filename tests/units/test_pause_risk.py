@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.status.judge_ties import judge_ties
+from polity_cli.status.setup_problems import find_setup_problems
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences import watchdog_devices
 from polity_cli.units.members.mounts import Mount
@@ -35,6 +35,6 @@ def test_only_a_disk_behind_a_virtual_watchdog_is_at_risk(monkeypatch, fence, mo
 @pytest.mark.parametrize("phase", ["standby", "ended"])
 def test_a_double_mount_is_an_error_also_without_a_supervisor(phase):
     work = WorkReport("db", "service", "tie", phase=phase, mounted_beside="db2")
-    (problem,) = judge_ties({"db1": NodeReport(work=(work,))})
+    (problem,) = find_setup_problems({"db1": NodeReport(work=(work,))})
     assert (problem.level, problem.kind, problem.node) == ("error", "double_mount", "db1")
     assert problem.hint.split("`")[1::2] == ["polity pause db", "polity clear db", "polity resume db"]

@@ -3,13 +3,13 @@
 import pytest
 
 from polity_cli.errors import BadInput
-from polity_cli.status.judge_ties import judge_ties
+from polity_cli.status.setup_problems import find_setup_problems
 from polity_cli.units.setup import rivals
+from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem, managed_services_by_role
 from polity_cli.wire.report import NodeReport, WorkReport
-from polity_cli.wire.ties import Disk, Effect, Findings, ServiceProblem, ties_by_role
 
 
-def tie(role, *members, fence="manual"):
+def service(role, *members, fence="manual"):
     names = tuple(member.unit if isinstance(member, Disk) else member for member in members)
     work = WorkReport(role, "service", "tie", members=names, fence=fence, phase="standby")
     disks = tuple(member for member in members if isinstance(member, Disk))
@@ -23,14 +23,14 @@ def reports(*works):
 
 def added(own, *others, known=()):
     try:
-        warnings = list(rivals.check_members(own, ties_by_role(reports(*others)), known))
+        warnings = list(rivals.check_members(own, managed_services_by_role(reports(*others)), known))
     except BadInput:
         return "refused"
     return "warned" if warnings else "accepted"
 
 
 def shown(*works):
-    return " ".join(f"{problem.level}:{problem.kind}" for problem in judge_ties(reports(*works)))
+    return " ".join(f"{problem.level}:{problem.kind}" for problem in find_setup_problems(reports(*works)))
 
 
 SDB = Disk("srv.mount", "/dev/sdb", "aa")
@@ -53,52 +53,56 @@ NFS = Disk("srv.mount", "filer:/data")
     ],
 )
 def test_a_member_of_two_roles(own, other, outcome, status):
-    assert added(tie("pg", own), tie("db", other)) == outcome
-    assert shown(tie("pg", own), tie("db", other)) == status
-    assert added(tie("db", own), tie("db", other)) == "accepted"
+    assert added(service("pg", own), service("db", other)) == outcome
+    assert shown(service("pg", own), service("db", other)) == status
+    assert added(service("db", own), service("db", other)) == "accepted"
 
 
 def test_the_holder_knows_the_uuid_for_its_standbys():
     unread = SDB._replace(uuid="")
-    others = tie("db", SDB), tie("db", unread), tie("pg", SDB._replace(uuid="bb"))
-    assert added(tie("pg", unread), *others) == "accepted"
-    assert shown(tie("pg", unread), *others) == ""
+    others = service("db", SDB), service("db", unread), service("pg", SDB._replace(uuid="bb"))
+    assert added(service("pg", unread), *others) == "accepted"
+    assert shown(service("pg", unread), *others) == ""
 
 
 def test_only_two_roles_without_a_fence_may_share_a_file_system():
-    own = tie("pg", NFS, fence="none")
-    assert added(own, tie("db", NFS, fence="none")) == "warned"
-    assert added(own, tie("db", NFS)) == "refused"
+    own = service("pg", NFS, fence="none")
+    assert added(own, service("db", NFS, fence="none")) == "warned"
+    assert added(own, service("db", NFS)) == "refused"
 
 
 @pytest.mark.parametrize(("own", "other"), [(SDB, SDB), (NFS, NFS), (NFS, "srv.mount")])
 def test_a_share_gets_no_hint_on_uuids(own, other):
     with pytest.raises(BadInput) as refusal:
-        list(rivals.check_members(tie("pg", own), ties_by_role(reports(tie("db", other))), ()))
+        list(
+            rivals.check_members(
+                service("pg", own), managed_services_by_role(reports(service("db", other))), ()
+            )
+        )
     assert ("UUID" in refusal.value.hint) == (own is SDB)
 
 
 def test_an_old_conflict_does_not_forbid_a_change_of_options():
-    assert added(tie("pg", SDB), tie("db", SDB), known={"srv.mount"}) == "warned"
+    assert added(service("pg", SDB), service("db", SDB), known={"srv.mount"}) == "warned"
 
 
 def test_a_stopped_tie_keeps_its_disk_but_proves_no_error():
-    stopped = tie("db", SDB)._replace(phase="ended")
-    assert added(tie("pg", SDB), stopped) == "refused"
-    assert shown(tie("pg", SDB), stopped) == ""
+    stopped = service("db", SDB)._replace(phase="ended")
+    assert added(service("pg", SDB), stopped) == "refused"
+    assert shown(service("pg", SDB), stopped) == ""
 
 
 def test_a_job_and_a_service_with_one_role():
     job = WorkReport("shop", "job", "timer")
-    assert shown(job, tie("shop", "shop.service")) == "error:hidden_job"
-    assert shown(job, tie("web", "shop.service")) == ""
+    assert shown(job, service("shop", "shop.service")) == "error:hidden_job"
+    assert shown(job, service("web", "shop.service")) == ""
     with pytest.raises(BadInput, match="role of a job"):
         rivals.check_no_job("shop", {}, is_recorded_as_job=True)
 
 
 def test_each_flaw_shows_once_even_with_an_unknown_effect():
     def flawed(effect):
-        return Findings((ServiceProblem(effect, "a is masked", "unmask it"),)).added_to(tie("db"))
+        return Findings((ServiceProblem(effect, "a is masked", "unmask it"),)).added_to(service("db"))
 
     assert shown(flawed(Effect.UNGUARDED)) == "error:unguarded"
     assert shown(flawed(Effect.UNFIT)) == shown(flawed("new")) == "warning:flawed_tie"

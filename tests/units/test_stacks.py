@@ -12,6 +12,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch, stacks
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
@@ -20,8 +21,7 @@ from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stacks import LABEL
 from polity_cli.units.members.stop_commands import debt_of
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect
+from polity_cli.wire.managed_services import Effect
 
 SHOP = "shop.service"
 ALONE = Definition("shop", (SHOP,))

@@ -10,14 +10,14 @@ from polity_cli.errors import BadInput, NoQuorum, StillWorking, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks, mount_table
 from polity_cli.units.setup import disk_fence
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.shared import SharedDisks
-from polity_cli.units.tie import ManagedService
+from polity_cli.wire.managed_services import Effect
 from polity_cli.wire.report import NodeReport, WorkReport
-from polity_cli.wire.ties import Effect
 from tests.simulator.scsi import LioTarget, Target
 
 DB = Definition("db", ("srv.mount", "db.service"), fence="disk")

@@ -13,13 +13,13 @@ from polity_cli.run.pins import Pin
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import run_in_thread
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup import supervisor_state
 from polity_cli.units.setup.supervisor_state import SupervisorState, look_at, state_of
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
-TIE = ManagedService.of("web.service")
+SERVICE = ManagedService.of("web.service")
 LINE = SupervisorCommand(["polity"], ["--role=web"], ["web.service"])
 RUNS = "runs web.service for web (term 3)"
 BLOCKED = Record(Mode.BLOCKED, "any words", left="srv.mount is busy")
@@ -31,17 +31,17 @@ def unit(monkeypatch, tmp_path):
     shown = {"ActiveState": "active", "SubState": "running", "StatusText": "", "MainPID": "self"}
     (tmp_path / "web").mkdir()
     monkeypatch.setattr(ManagedService, "runtime_folder", str(tmp_path / "web"))
-    monkeypatch.setattr(ManagedService, "command", lambda tie: LINE.command)
+    monkeypatch.setattr(ManagedService, "command", lambda service: LINE.command)
     monkeypatch.setattr(systemd, "show", lambda names, properties: [shown])
     return shown
 
 
 def supervisor():
-    return control.Control(TIE, LINE, "", None)
+    return control.Control(SERVICE, LINE, "", None)
 
 
 def listener(name):
-    return control._listen(TIE, name, 0o600)
+    return control._listen(SERVICE, name, 0o600)
 
 
 def test_any_user_gets_the_record_while_an_order_is_pending(unit):
@@ -49,11 +49,13 @@ def test_any_user_gets_the_record_while_an_order_is_pending(unit):
     end = supervisor()
     end.start(print)
     end.publish(Record(Mode.STOPPING))
-    order = run_in_thread("order", lambda: control.order(TIE, control.ControlCommand.LET_GO, Deadline(30)))
+    order = run_in_thread(
+        "order", lambda: control.order(SERVICE, control.ControlCommand.LET_GO, Deadline(30))
+    )
     wait_for(lambda: end.orders.pending, 10, "the order")
     end.publish(BLOCKED)
-    assert state_of(TIE) == SupervisorState(True, BLOCKED, LINE, takes_orders=True)
-    modes = {path.name: path.stat().st_mode & 0o777 for path in Path(TIE.runtime_folder).iterdir()}
+    assert state_of(SERVICE) == SupervisorState(True, BLOCKED, LINE, takes_orders=True)
+    modes = {path.name: path.stat().st_mode & 0o777 for path in Path(SERVICE.runtime_folder).iterdir()}
     assert modes == {"record": 0o666, "control": 0o600}
     end.orders.finish("not now")
     assert order.result(10) == "not now"
@@ -64,40 +66,40 @@ def test_a_later_version_may_add_keys_and_modes():
 
 
 def test_a_supervisor_that_starts_or_replaces_itself_is_waited_for(unit):
-    assert look_at(TIE) is None
+    assert look_at(SERVICE) is None
     listener("control").close()
     unit["StatusText"] = "replaces its program"
-    assert look_at(TIE) is None
+    assert look_at(SERVICE) is None
     listener("record").close()
     unit["StatusText"] = RUNS
-    assert look_at(TIE) is None
+    assert look_at(SERVICE) is None
 
 
 def test_a_frozen_supervisor_is_an_error(unit, monkeypatch):
     monkeypatch.setattr(control, "_ANSWER_S", 0.01)
     unit["StatusText"] = RUNS
     with listener("record"), listener("control"), pytest.raises(Unfit, match="is not responding"):
-        state_of(TIE, 0.01)
+        state_of(SERVICE, 0.01)
 
 
 def test_left_over_sockets_count_for_nothing_after_a_downgrade(unit):
     unit["StatusText"] = RUNS
     listener("control").close()
-    assert not state_of(TIE).takes_orders
+    assert not state_of(SERVICE).takes_orders
     listener("record").close()
     with listener("control"):
-        assert state_of(TIE) == SupervisorState(True, Record(Mode.RUNNING, RUNS), LINE, takes_orders=True)
+        assert state_of(SERVICE) == SupervisorState(True, Record(Mode.RUNNING, RUNS), LINE, takes_orders=True)
 
 
 def test_a_block_outlasts_its_supervisor_until_the_next_one_starts(unit):
     end = supervisor()
     end.publish(BLOCKED)
     end.publish(Record(Mode.ENDED))
-    shutil.rmtree(TIE.runtime_folder)
+    shutil.rmtree(SERVICE.runtime_folder)
     unit.update(ActiveState="failed", ExecMainStatus="8")
-    assert state_of(TIE) == SupervisorState(False, BLOCKED, LINE)
+    assert state_of(SERVICE) == SupervisorState(False, BLOCKED, LINE)
     supervisor().publish(Record(Mode.STOPPING))
-    assert state_of(TIE).record == Record(Mode.ENDED)
+    assert state_of(SERVICE).record == Record(Mode.ENDED)
 
 
 @pytest.mark.parametrize(
@@ -119,7 +121,7 @@ def test_a_block_outlasts_its_supervisor_until_the_next_one_starts(unit):
 )
 def test_the_words_of_an_earlier_release_become_a_record(unit, record):
     unit["StatusText"] = record.text
-    assert state_of(TIE).record == record
+    assert state_of(SERVICE).record == record
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from polity_cli.jobs.program import account_of
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.report import WorkReport
 
 _SHOWN_TIMES = 3
@@ -37,9 +37,9 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
         return _for_cron(job, invocation.settings, dry_run=dry_run)
     if not dry_run:
         install.check_root()
-    tied = {tie.definition().role for tie in ManagedService.all()}
-    admission.check_node(job, invocation.settings, tied, _warn)
-    others = _ask_cluster(invocation, job, tied)
+    managed = {service.definition().role for service in ManagedService.all()}
+    admission.check_node(job, invocation.settings, managed, _warn)
+    others = _ask_cluster(invocation, job, managed)
     with nullcontext() if dry_run else install.changing(JobUnits.of(job.role)):
         return _add(invocation, job, others, dry_run=dry_run)
 
@@ -69,11 +69,13 @@ def _add(
     return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
 
 
-def _ask_cluster(invocation: Invocation, job: JobDefinition, tied: set[str]) -> dict[str, WorkReport] | None:
+def _ask_cluster(
+    invocation: Invocation, job: JobDefinition, managed: set[str]
+) -> dict[str, WorkReport] | None:
     """Return the job on the other nodes, if known. Machines are also set up before their cluster works."""
     others = None
     try:
-        others = admission.check_cluster(invocation.connect(), job, tied, _warn, invocation.deadline)
+        others = admission.check_cluster(invocation.connect(), job, managed, _warn, invocation.deadline)
     except (NoQuorum, NotFounded, SerfError) as error:
         _warn(f"the job cannot run yet: {error}. See `polity doctor`")
     invocation.close()

@@ -14,7 +14,7 @@ from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 
 
 @click.command(

@@ -49,7 +49,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
             nodes = [node]
         with suppress(NoQuorum):
             role = session.name_of(role, deadline=invocation.deadline)
-        if not (answers := clear_role(session, role, nodes, keeps_tie=True)):
+        if not (answers := clear_role(session, role, nodes, keeps_managed_service=True)):
             raise Unfit(
                 f"`polity agent` did not answer on {', '.join(nodes)}",
                 hint="failed starts are recorded only on nodes that run `polity agent`. If it should be "

@@ -8,8 +8,8 @@ from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 from polity_cli.units.guards import inspection
+from polity_cli.units.managed_service import service_of_role
 from polity_cli.units.setup import mirrors
-from polity_cli.units.tie import tie_of_role
 
 
 @click.command(
@@ -36,8 +36,8 @@ def accept_loss(role: str, yes: bool, options: Options) -> int:
     with open_invocation("service accept-loss", options) as invocation:
         check_role(role)
         inspection.check_systemd(as_root=True)
-        tie = tie_of_role(role)
-        resource = mirrors.resource_of(tie.definition()) if tie else None
+        service = service_of_role(role)
+        resource = mirrors.resource_of(service.definition()) if service else None
         if resource is None:
             raise BadInput(
                 f"{role} has no DRBD disk with --fence disk on this node",

@@ -21,7 +21,7 @@ from polity_cli.cli.common.options import (
     json_option,
     with_location,
 )
-from polity_cli.cli.services.options import dry_run_option, with_tie
+from polity_cli.cli.services.options import dry_run_option, with_service_definition
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.environment import variable
@@ -36,6 +36,7 @@ from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.guards.package_upgrades import upgrade_risks
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.units.members import starters
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import (
@@ -55,7 +56,6 @@ from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan, plan_for
 from polity_cli.units.setup.stop_times import stop_times
 from polity_cli.units.supervisor.adoption import Adoption
-from polity_cli.units.tie import ManagedService, SupervisorCommand, unit_named
 from polity_cli.wire.fence import Fence
 
 _VARIABLES = Location(
@@ -77,7 +77,7 @@ _PATHS = ("rpc_auth_file", "state_dir", "config")
     },
     example="polity service add nginx --lease 3 --health-cmd 'curl -fsS localhost'",
 )
-@with_tie
+@with_service_definition
 @click.option(
     "--drop",
     metavar="UNIT",
@@ -156,7 +156,7 @@ def _carry_out(
     inspection.check_systemd(as_root=not dry_run)
     state_dir = invocation.settings.state_dir
     with nullcontext() if dry_run else layout.changing():
-        tie, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
+        service, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
         job = job._replace(role=definition.role)
         line = SupervisorCommand.for_add(
             own_program(), job, definition, lasting_location(invocation.options.location)
@@ -164,18 +164,20 @@ def _carry_out(
         _warn(definition, states, line.options)
         for warning in environment_warnings(invocation.settings, "the service"):
             terminal.say(f"warning: {warning}")
-        session = _checked_session(invocation, tie, definition, is_optional=dry_run)
+        session = _checked_session(invocation, service, definition, is_optional=dry_run)
         if not dry_run:
-            uninstall.settle(tie, definition)
+            uninstall.settle(service, definition)
             states = inspection.look(definition.units)
-        plan = plan_for(tie, line.command, states, lambda: Adoption(job).obstacle(session) if session else "")
-        if session is not None and not dry_run and health_trial.is_due(tie, line, plan):
-            for warning in health_trial.run(session, tie, job, definition, plan):
+        plan = plan_for(
+            service, line.command, states, lambda: Adoption(job).obstacle(session) if session else ""
+        )
+        if session is not None and not dry_run and health_trial.is_due(service, line, plan):
+            for warning in health_trial.run(session, service, job, definition, plan):
                 terminal.say(f"warning: {warning}")
         if session is not None and not dry_run:  # one may have begun during the checks
-            _await_other_adoptions(session, tie, definition, invocation.options.timeout)
+            _await_other_adoptions(session, service, definition, invocation.options.timeout)
         invocation.close()
-        changes = layout.plan(tie, layout.wanted_files(tie, line.command))
+        changes = layout.plan(service, layout.wanted_files(service, line.command))
         data = {
             **facts_of(definition),
             "role": job.role,
@@ -184,17 +186,17 @@ def _carry_out(
             "adopts": plan.way is ApplyMethod.ADOPT,
             "holds": plan.holds,
         }
-        note = "\n".join(stop_times(tie, definition, job.bounds, states))
+        note = "\n".join(stop_times(service, definition, job.bounds, states))
         if dry_run or session is None:
-            return preview(data, changes, _effects(plan, tie, definition, "would"))._replace(note=note)
+            return preview(data, changes, _effects(plan, service, definition, "would"))._replace(note=note)
         if plan.running or plan.cause:
-            for effect in _effects(plan, tie, definition, "polity will"):
+            for effect in _effects(plan, service, definition, "polity will"):
                 terminal.say(effect)
-        known = rivals.members_so_far(tie)
+        known = rivals.members_so_far(service)
         timeout_s = invocation.options.timeout
-        watcher = OutcomeWatcher(tie, definition, session.node, timeout_s, invocation.interruption)
-        change = _install(tie, line, definition, changes, plan)
-    outcome, text = _await_result(watcher, tie, change)
+        watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
+        change = _install(service, line, definition, changes, plan)
+    outcome, text = _await_result(watcher, service, change)
     if outcome is not AddOutcome.STANDING_BY and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
@@ -215,21 +217,23 @@ def _carry_out(
 
 
 def _await_other_adoptions(
-    session: Session, tie: ManagedService, definition: Definition, timeout_s: float
+    session: Session, service: ManagedService, definition: Definition, timeout_s: float
 ) -> None:
     """Raise PolityError if this node would add a resource that another node is about to leave unmanaged."""
-    if not tie.command() or not set(definition.units) <= set(tie.definition().units):
+    if not service.command() or not set(definition.units) <= set(service.definition().units):
         failed_adoption.wait_for_other_nodes(session, definition.role, timeout_s, terminal.say)
 
 
-def _await_result(watcher: OutcomeWatcher, tie: ManagedService, change: PendingChange | None) -> AddResult:
+def _await_result(
+    watcher: OutcomeWatcher, service: ManagedService, change: PendingChange | None
+) -> AddResult:
     """Wait for the service, and undo an adoption that fails meanwhile. Raises PolityError."""
     try:
         return watcher.wait(change)
     except AdoptionFailed as failure:
         assert change is not None
         raise Unfit(
-            failed_adoption.undo(tie, change, str(failure), _announce_undo), hint=failure.hint
+            failed_adoption.undo(service, change, str(failure), _announce_undo), hint=failure.hint
         ) from None
 
 
@@ -241,7 +245,7 @@ def _announce_undo(warning: str) -> None:
 
 
 def _install(
-    tie: ManagedService,
+    service: ManagedService,
     line: SupervisorCommand,
     definition: Definition,
     files: FileChanges,
@@ -251,14 +255,14 @@ def _install(
 
     Returns the change, if the supervisor may still roll it back. Raises PolityError.
     """
-    before = tie.definition()
-    former_line = SupervisorCommand.of(tie.command())
-    change = rollback.prepare(tie, line, plan)
+    before = service.definition()
+    former_line = SupervisorCommand.of(service.command())
+    change = rollback.prepare(service, line, plan)
     if change is None:
-        pending_change.delete(tie)
+        pending_change.delete(service)
     else:  # written first, so that an interrupted command leaves no new definition without it
-        files = files._replace(written={**pending_change.as_file(tie, change), **files.written})
-    install.add(tie, definition, files, plan)
+        files = files._replace(written={**pending_change.as_file(service, change), **files.written})
+    install.add(service, definition, files, plan)
     mirrors.forget_former(before, definition)
     had_fence = before.fence == Fence.DISK
     if definition.fence != Fence.DISK and (news := disk_fence.leave(line, definition, had_fence=had_fence)):
@@ -282,15 +286,15 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
 
 
 def _checked_session(
-    invocation: Invocation, tie: ManagedService, definition: Definition, *, is_optional: bool
+    invocation: Invocation, service: ManagedService, definition: Definition, *, is_optional: bool
 ) -> Session | None:
     """Check the definition against the other nodes. Returns None if a dry run cannot reach them."""
     try:
         session = invocation.connect()
         timeout_s = invocation.options.timeout
         if not is_optional:
-            _await_other_adoptions(session, tie, definition, timeout_s)
-        warnings = admission.check_cluster(session, tie, definition, invocation.interruption, timeout_s)
+            _await_other_adoptions(session, service, definition, timeout_s)
+        warnings = admission.check_cluster(session, service, definition, invocation.interruption, timeout_s)
     except (SerfError, NoQuorum, NotFounded) as error:
         if not is_optional:
             raise
@@ -301,7 +305,7 @@ def _checked_session(
     return session
 
 
-def _effects(plan: ServicePlan, tie: ManagedService, definition: Definition, will: str) -> list[str]:
+def _effects(plan: ServicePlan, service: ManagedService, definition: Definition, will: str) -> list[str]:
     """Say what the plan does to running work."""
     running = ", ".join(plan.running)
     if plan.way is ApplyMethod.KEEP:
@@ -316,7 +320,7 @@ def _effects(plan: ServicePlan, tie: ManagedService, definition: Definition, wil
     if running:
         lines.append(f"{will} stop {running} on this node, because {plan.cause or 'this node is a standby'}")
     if plan.way is ApplyMethod.START:
-        lines.append(f"{will} enable and start {tie.supervisor}")
+        lines.append(f"{will} enable and start {service.supervisor}")
     elif plan.cause and not plan.holds:
         lines.append(
             f"on the node that runs {definition.role}, this change needs a restart if {plan.cause} there too"

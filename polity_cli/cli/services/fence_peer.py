@@ -12,9 +12,9 @@ import click
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Location
 from polity_cli.client.client import Client
+from polity_cli.units.managed_service import SupervisorCommand, service_of_role
 from polity_cli.units.storage.mirror import handler
 from polity_cli.units.storage.mirror.handler import Note
-from polity_cli.units.tie import SupervisorCommand, tie_of_role
 
 _PEER_IS_OUTDATED = 4
 _REFUSED = 1
@@ -40,8 +40,8 @@ def fence_peer() -> int:
 
 def _answer(resource: str) -> str:
     note = Note.load(resource)
-    tie = tie_of_role(note.role)
-    line = SupervisorCommand.of(tie.command() if tie else [])
+    service = service_of_role(note.role)
+    line = SupervisorCommand.of(service.command() if service else [])
     location = Location(*(line.value(name.replace("_", "-")) for name in Location._fields))
     with closing(Client(location.settings())) as client:
-        return handler.answer(client, note if tie else note._replace(role=""))
+        return handler.answer(client, note if service else note._replace(role=""))

@@ -20,7 +20,7 @@ from polity_cli.run.spread import is_home
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.view.progress import progress_of_report
 from polity_cli.view.standbys import why_unfit
 from polity_cli.wire.fence import Fence
@@ -74,19 +74,23 @@ def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedSe
         if work.kind == Kind.SERVICE and (work.is_running or work.origin == Origin.TIE)
     ]
     reported_here = {entry.work.role for entry in entries if entry.node == own_node}
-    entries += [_ListedService(own_node, work, "") for work in _own_ties() if work.role not in reported_here]
+    entries += [
+        _ListedService(own_node, work, "") for work in _own_services() if work.role not in reported_here
+    ]
     return sorted(entries, key=lambda entry: (entry.work.role, entry.node))
 
 
-def _own_ties() -> list[WorkReport]:
+def _own_services() -> list[WorkReport]:
     """Read this node's services from their files, because old supervisors and hook nodes send no reports."""
     try:
-        definitions = [tie.definition() for tie in ManagedService.all()]
+        definitions = [service.definition() for service in ManagedService.all()]
     except (PolityError, OSError):
         return []
     return [
-        WorkReport(tied.role, origin=Origin.TIE, members=tied.members, fence=tied.fence or Fence.NONE)
-        for tied in definitions
+        WorkReport(
+            managed.role, origin=Origin.TIE, members=managed.members, fence=managed.fence or Fence.NONE
+        )
+        for managed in definitions
     ]
 
 

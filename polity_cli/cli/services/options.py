@@ -18,9 +18,9 @@ from polity_cli.client.seats import check_seats
 from polity_cli.run.job import Bounds, Job
 from polity_cli.system.clock import DAY_S
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
+from polity_cli.units.managed_service import HEALTH_OPTIONS, unit_named
 from polity_cli.units.members.addresses import distinct
 from polity_cli.units.setup import admission
-from polity_cli.units.tie import HEALTH_OPTIONS, unit_named
 from polity_cli.wire.fence import Fence
 
 _LEASE_S = 10
@@ -33,7 +33,7 @@ dry_run_option = click.option(
 )
 
 
-def with_tie(function: Function) -> Function:
+def with_service_definition(function: Function) -> Function:
     """Add the arguments that define a service, passed as `job` and `definition`. The role may be empty."""
 
     @wraps(function)

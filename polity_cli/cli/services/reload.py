@@ -40,7 +40,7 @@ def reload_services(role: str | None, as_json: bool) -> int:
         inspection.check_systemd(as_root=True)
         if role is None:
             return invocation.report(answer_of(list(reloading.reload_all())))
-        return invocation.report(answer_of([reloading.reload_one(reloading.tie_named(role))]))
+        return invocation.report(answer_of([reloading.reload_one(reloading.service_named(role))]))
 
 
 def answer_of(done: list[Reloaded]) -> Answer:
@@ -48,8 +48,8 @@ def answer_of(done: list[Reloaded]) -> Answer:
     rows = []
     lines = []
     problems = []
-    for tie, result, why in done:
-        role = tie.definition().role
+    for service, result, why in done:
+        role = service.definition().role
         rows.append({"role": role, "result": result, "why": why})
         if result is ReloadResult.REPLACED:
             lines.append(f"the supervisor of {role} runs the installed version")

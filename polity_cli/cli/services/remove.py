@@ -63,13 +63,13 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
     """Remove the service, or show what that would do. Raises PolityError."""
     target, name = uninstall.find(name, as_root=not dry_run)
     if target is None:
-        untied = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
-        return Answer(untied, f"{name} is not managed by polity on this node")
+        unmanaged = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
+        return Answer(unmanaged, f"{name} is not managed by polity on this node")
     definition = target.definition
     options = options_in(target.line.options)
-    changes = layout.plan(target.tie, {})
+    changes = layout.plan(target.service, {})
     data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
-    state_of(target.tie).check_unpinned()
+    state_of(target.service).check_unpinned()
     if keeps_running:
         uninstall.check_can_let_go(target)
         invocation.settings = Location(*map(options.get, Location._fields)).settings()
@@ -93,7 +93,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         sentences.append(sentence)
         if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
             sentences.append(news)
-    uninstall.delete_tombstone(target.tie)
+    uninstall.delete_tombstone(target.service)
     if keeps_running:
         _check_still_running(definition)
     return Answer({"outcome": "removed", **data}, " ".join(sentences))

@@ -12,5 +12,5 @@ from polity_cli.units.setup import reloading, rollback
 def roll_back(supervisor: str, failure: str) -> int:
     """Restore the previous definition. Supervisors outlive upgrades, so these arguments must not change."""
     terminal.log_to_terminal(prefix="")
-    rollback.roll_back(reloading.tie_named(supervisor), failure)
+    rollback.roll_back(reloading.service_named(supervisor), failure)
     return 0

@@ -7,14 +7,14 @@ from polity_cli.cli.common.options import (
     Location,
     with_location,
 )
-from polity_cli.cli.services.options import with_tie
+from polity_cli.cli.services.options import with_service_definition
 from polity_cli.run.job import Job
 from polity_cli.units.definition import Definition
 from polity_cli.units.supervisor import program
 
 
 @click.command(hidden=True)
-@with_tie
+@with_service_definition
 @with_location
 def supervise(job: Job, definition: Definition, location: Location) -> int:
     """Supervise one service. Installed units survive upgrades, so the options must not change."""

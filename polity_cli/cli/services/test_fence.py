@@ -11,8 +11,8 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, with_location
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
 from polity_cli.units.guards import inspection
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup import disk_fence, fence_trial
-from polity_cli.units.tie import ManagedService
 from polity_cli.wire.fence import Fence
 
 
@@ -54,7 +54,7 @@ def try_fence(fence: str | None, yes: bool, location: Location) -> int:
 
 
 def _fence_in_use() -> Fence:
-    fences = {tie.definition().fence for tie in ManagedService.all()}
+    fences = {service.definition().fence for service in ManagedService.all()}
     if {Fence.DISK, Fence.WATCHDOG} <= fences:
         raise BadInput(
             "this node uses both a disk fence and a watchdog fence",

@@ -27,8 +27,8 @@ def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Un
     agreeing, behind = _ask_clocks(session, voters, earliest_at, deadline)
     if not behind or len(behind) < agreeing:
         return None
-    is_tie = len(behind) == agreeing or len(behind) < min(2, len(voters))
-    if is_tie and _follows(job, used):
+    is_managed_service = len(behind) == agreeing or len(behind) < min(2, len(voters))
+    if is_managed_service and _follows(job, used):
         return None
     return Unfit(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: this node's clock appears to be "

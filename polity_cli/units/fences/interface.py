@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from polity_cli.run.job import Bounds
 from polity_cli.system import systemd
-from polity_cli.wire.ties import ServiceProblem
+from polity_cli.wire.managed_services import ServiceProblem
 
 
 class FenceTiming(NamedTuple):

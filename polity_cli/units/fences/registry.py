@@ -6,25 +6,25 @@ from polity_cli.units.fences.interface import Fencing
 from polity_cli.units.fences.manual import ManualFence
 from polity_cli.units.fences.none import NoFence
 from polity_cli.units.fences.watchdog import Watchdog, WatchdogFence
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.fence import Fence
 
 
-def fences_of(tie: ManagedService) -> dict[Fence, Fencing]:
+def fences_of(service: ManagedService) -> dict[Fence, Fencing]:
     """Return each fence for this tie. An earlier line of the tie may have left any of them armed."""
     return {
         Fence.DISK: DiskFence(),
-        Fence.WATCHDOG: WatchdogFence(Watchdog(tie.stem)),
+        Fence.WATCHDOG: WatchdogFence(Watchdog(service.stem)),
         Fence.MANUAL: ManualFence(),
         Fence.NONE: NoFence(),
     }
 
 
-def fence_of(tie: ManagedService, definition: Definition) -> Fencing:
+def fence_of(service: ManagedService, definition: Definition) -> Fencing:
     """Return the fence that a line names. Raises Unfit for an unknown one."""
-    return fences_of(tie)[definition.fence_kind]
+    return fences_of(service)[definition.fence_kind]
 
 
-def shared_files(tie: ManagedService) -> list[str]:
+def shared_files(service: ManagedService) -> list[str]:
     """Return the paths of all fences' units, which belong to no single tie."""
-    return [path for fence in fences_of(tie).values() for path in fence.shared_files()]
+    return [path for fence in fences_of(service).values() for path in fence.shared_files()]

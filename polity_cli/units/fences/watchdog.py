@@ -23,7 +23,7 @@ from polity_cli.units.fences import watchdog_devices
 from polity_cli.units.fences.interface import FenceTiming, Fencing
 from polity_cli.units.fences.watchdog_devices import Candidate
 from polity_cli.units.watchdog_owner import FOLDER, SOCKET, Claim, claims, configured_device, read_claim
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 UNIT = "polity-watchdog.service"
 HINT = (

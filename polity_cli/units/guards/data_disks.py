@@ -16,7 +16,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.members import mount_table
 from polity_cli.units.members.mounts import point_of
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _TIMEOUT_S = 10.0
 """A busy NFS server may need several seconds to answer."""

@@ -19,15 +19,15 @@ from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.guards.package_upgrades import upgrade_risks
+from polity_cli.units.managed_service import ManagedService, unit_named
 from polity_cli.units.members import cgroup, login_sessions
 from polity_cli.units.members.kinds.interface import related
 from polity_cli.units.members.kinds.mount import DISK_WRITERS
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.units.storage.registry import storage_of
-from polity_cli.units.tie import ManagedService, unit_named
 from polity_cli.wire.fence import Fence
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _PROPERTIES = (
     *("WorkingDirectory", "EnvironmentFiles", "Job", "InactiveExitTimestampMonotonic"),
@@ -68,12 +68,12 @@ def look(units: Sequence[str]) -> dict[str, State]:
 
 
 def inspect(
-    tie: ManagedService, definition: Definition, states: Mapping[str, State]
+    service: ManagedService, definition: Definition, states: Mapping[str, State]
 ) -> Iterator[ServiceProblem]:
     """Yield all flaws of an existing tie. Raises Unfit, OSError."""
-    supervisor = shell_word(tie.supervisor)
+    supervisor = shell_word(service.supervisor)
     repeat = f"repeat `polity service add`, with the options in `systemctl cat {supervisor}`"
-    for unit in unguarded(tie, states):
+    for unit in unguarded(service, states):
         yield ServiceProblem(
             Effect.UNGUARDED, f"{unit} can start even when this node does not hold the role", repeat
         )
@@ -94,18 +94,18 @@ def inspect(
         yield from kind_of(unit, state).blind_spots(definition, state)
     yield from _missing_files(definition, states)
     yield from upgrade_risks(states)
-    yield from _flaws_of_supervisor(tie, definition)
-    yield from fence_of(tie, definition).flaws()
+    yield from _flaws_of_supervisor(service, definition)
+    yield from fence_of(service, definition).flaws()
     yield from _flaws_of_storage(definition)
-    yield from _failed_change(tie)
+    yield from _failed_change(service)
 
 
-def _failed_change(tie: ManagedService) -> Iterator[ServiceProblem]:
+def _failed_change(service: ManagedService) -> Iterator[ServiceProblem]:
     """Report a change that failed when `polity service add` was no longer there to say so."""
-    change = pending_change.read(tie)
+    change = pending_change.read(service)
     if change is None or not change.failure or os.path.exists(f"/proc/{change.add_pid}"):
         return
-    result = "failed" if change.command == tie.command() else "was rolled back"
+    result = "failed" if change.command == service.command() else "was rolled back"
     hint = "run `polity service add` again, with a corrected definition or with the previous one"
     yield ServiceProblem(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
 
@@ -126,35 +126,37 @@ def _flaws_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
             yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
 
-def unguarded(tie: ManagedService, states: Mapping[str, State]) -> list[str]:
+def unguarded(service: ManagedService, states: Mapping[str, State]) -> list[str]:
     """Return the members and companions for which systemd does not demand the permit. Raises Unfit."""
     companions = [name for unit, state in states.items() for name in kind_of(unit, state).companions(state)]
     units = {**states, **look(companions)}
-    return [unit for unit, state in units.items() if _is_loaded(state) and not _is_guarded(tie, state)]
+    return [unit for unit, state in units.items() if _is_loaded(state) and not _is_guarded(service, state)]
 
 
 def _is_loaded(state: State) -> bool:
     return state["LoadState"] == LoadState.LOADED
 
 
-def _is_guarded(tie: ManagedService, state: State) -> bool:
+def _is_guarded(service: ManagedService, state: State) -> bool:
     for path in reversed(systemd.names_in(state["DropInPaths"])):
         text = read(path)
         if _RESETS_CONDITIONS.search(text):
             return False
-        if tie.condition in text:
+        if service.condition in text:
             return True
     return False
 
 
-def _flaws_of_supervisor(tie: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
+def _flaws_of_supervisor(service: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
     text = f"after a reboot, this node would not be a standby for {definition.text}"
-    if not tie.command():
+    if not service.command():
         yield ServiceProblem(
-            Effect.DOUBTFUL, f"{tie.supervisor_file} is missing: {text}", "repeat `polity service add`"
+            Effect.DOUBTFUL, f"{service.supervisor_file} is missing: {text}", "repeat `polity service add`"
         )
-    elif systemd.show([tie.supervisor], ["UnitFileState"])[0]["UnitFileState"] != UnitFileState.ENABLED:
-        yield ServiceProblem(Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(tie.supervisor)}`")
+    elif systemd.show([service.supervisor], ["UnitFileState"])[0]["UnitFileState"] != UnitFileState.ENABLED:
+        yield ServiceProblem(
+            Effect.DOUBTFUL, text, f"run `systemctl enable {shell_word(service.supervisor)}`"
+        )
 
 
 def _missing_files(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:

@@ -16,8 +16,8 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, FileChanges, read
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.guards import inspection, unit_texts
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 LASTING_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
@@ -46,25 +46,25 @@ def changing(timeout_s: float = 120) -> Iterator[None]:
 
 
 def wanted_files(
-    tie: ManagedService, command: Sequence[str], states: Mapping[str, State] | None = None
+    service: ManagedService, command: Sequence[str], states: Mapping[str, State] | None = None
 ) -> dict[str, str]:
     """Return the text of each file by its path, for a supervisor with this command. Raises Unfit.
 
     `states` saves a call of `inspection.look`.
     """
-    definition = SupervisorCommand.of(command).definition(default_role=tie.stem)
+    definition = SupervisorCommand.of(command).definition(default_role=service.stem)
     states = states or inspection.look(definition.units)
     drop_ins: dict[str, str] = {}
     for unit, state in states.items():
         kind = kind_of(unit, state)
-        drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(tie, definition, unit, state)
+        drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(service, definition, unit, state)
         for companion in kind.companions(state):
             # A named unit keeps its own drop-in, and a companion of two members starts with the first.
-            drop_ins.setdefault(f"{companion}.d/{DROP_IN}", unit_texts.guard(tie, definition, unit))
-        drop_ins |= kind.other_drop_ins(tie, state)
+            drop_ins.setdefault(f"{companion}.d/{DROP_IN}", unit_texts.guard(service, definition, unit))
+        drop_ins |= kind.other_drop_ins(service, state)
 
-    texts = {tie.supervisor_file: unit_texts.supervisor(tie, command, states.values())}
-    texts |= fence_of(tie, definition).shared_files()
+    texts = {service.supervisor_file: unit_texts.supervisor(service, command, states.values())}
+    texts |= fence_of(service, definition).shared_files()
     for folder in _drop_in_folders():
         texts |= {f"{folder}/{name}": text for name, text in drop_ins.items()}
     return {path: unit_texts.HEAD + text for path, text in texts.items()}
@@ -83,28 +83,28 @@ def _is_read_only(path: str) -> bool:
         return True
 
 
-def plan(tie: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
+def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
     """Compare this machine's files of the tie with the `wanted` ones."""
     written = {path: text for path, text in wanted.items() if read(path) != text}
-    deleted = [path for path in _present_files(tie) if path not in wanted]
+    deleted = [path for path in _present_files(service) if path not in wanted]
     if wanted:  # a copy in /usr/local that cannot be deleted is hidden by the one in /etc
         deleted = [path for path in deleted if not _is_read_only(path)]
     return FileChanges(written, deleted)
 
 
-def drop_ins_of(tie: ManagedService) -> list[str]:
+def drop_ins_of(service: ManagedService) -> list[str]:
     """Return the paths of the drop-ins that this machine has for the tie."""
     paths = []
     for folder in (LASTING_FOLDER, systemd.FOLDER):
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
-        paths += [path for path in drop_ins if tie.permit in read(path)]
+        paths += [path for path in drop_ins if service.permit in read(path)]
     return paths
 
 
-def _present_files(tie: ManagedService) -> list[str]:
-    paths = [*drop_ins_of(tie), tie.supervisor_file]
-    used_by_others = {other.definition().fence for other in ManagedService.all() if other != tie}
-    for name, fence in fences_of(tie).items():
+def _present_files(service: ManagedService) -> list[str]:
+    paths = [*drop_ins_of(service), service.supervisor_file]
+    used_by_others = {other.definition().fence for other in ManagedService.all() if other != service}
+    for name, fence in fences_of(service).items():
         if name not in used_by_others:
             paths += fence.shared_files()
     return [path for path in paths if os.path.exists(path)]

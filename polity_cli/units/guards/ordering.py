@@ -98,14 +98,16 @@ class Ordering:
         while pending:
             later = pending.pop()
             for earlier in self._after[later] - found:
-                is_replaced = later in members and earlier in members and _is_order_of_tie(earlier, later)
+                is_replaced = (
+                    later in members and earlier in members and _is_ordered_by_polity(earlier, later)
+                )
                 if not is_replaced:
                     found.add(earlier)
                     pending.append(earlier)
         return found
 
 
-def _is_order_of_tie(earlier: str, later: str) -> bool:
+def _is_ordered_by_polity(earlier: str, later: str) -> bool:
     """Return whether only polity's drop-in orders two services. Mounts have implicit orders too."""
     if is_mount(earlier) or is_mount(later):
         return False

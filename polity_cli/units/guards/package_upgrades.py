@@ -16,7 +16,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import read
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _PACKAGE_SCRIPTS = "/var/lib/dpkg/info"
 _POSTGRESQL_CONFIG = "/etc/postgresql"

@@ -11,25 +11,25 @@ from polity_cli.system.systemd import LoadState, State
 from polity_cli.system.unit_files import FileChanges, read
 from polity_cli.units.fences.registry import shared_files
 from polity_cli.units.guards import inspection, layout, unit_texts
-from polity_cli.units.tie import ManagedService, SupervisorCommand
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class Repair:
     """Make this when the supervisor starts, so that it knows the line and the code that run."""
 
-    def __init__(self, tie: ManagedService) -> None:
+    def __init__(self, service: ManagedService) -> None:
         self.flaws: list[ServiceProblem] = []
         """Why the latest attempt has failed."""
-        self._tie = tie
-        self._command = tie.command()
+        self._service = service
+        self._command = service.command()
         self._installed_at = _installed_at()
         self._reloaded_for: list[str] = []
         """Unguarded units that a reload has not helped. Each reload causes another inspection."""
 
     def is_due(self, states: Mapping[str, State]) -> bool:
         """Return whether a file is wrong, or systemd may not have read one. Raises Unfit."""
-        unguarded = inspection.unguarded(self._tie, states)
+        unguarded = inspection.unguarded(self._service, states)
         if not unguarded:
             self._reloaded_for = []
         return bool(self.flaws or unguarded != self._reloaded_for or self.changes(states).paths)
@@ -52,7 +52,7 @@ class Repair:
     def _repair(self) -> None:
         states = inspection.look(SupervisorCommand.of(self._command).units)
         changes = self.changes(states)
-        unguarded = inspection.unguarded(self._tie, states)
+        unguarded = inspection.unguarded(self._service, states)
         try:
             unit_files.apply(changes)
         finally:  # after a failure too, the files that were written should be in force
@@ -67,12 +67,14 @@ class Repair:
     def changes(self, states: Mapping[str, State]) -> FileChanges:
         """Return the changes that this supervisor may make. Raises Unfit."""
         # With another line the tie was changed or removed, and these files are no longer wanted.
-        if not SupervisorCommand.of(self._command).value("lease") or self._tie.command() != self._command:
+        if not SupervisorCommand.of(self._command).value("lease") or self._service.command() != self._command:
             return FileChanges({}, [])
-        planned = layout.plan(self._tie, layout.wanted_files(self._tie, self._command, states))
+        planned = layout.plan(self._service, layout.wanted_files(self._service, self._command, states))
         if self._knows_best(states):
             own = {path: text for path, text in planned.written.items() if not self._is_foreign(path, text)}
-            return FileChanges(own, [path for path in planned.deleted if path not in shared_files(self._tie)])
+            return FileChanges(
+                own, [path for path in planned.deleted if path not in shared_files(self._service)]
+            )
         missing = {path: text for path, text in planned.written.items() if not read(path)}
         return FileChanges(missing, [])
 
@@ -88,10 +90,10 @@ class Repair:
     def _is_foreign(self, path: str, wanted: str) -> bool:
         """Return whether another supervisor wants the file as it is. The two would repair it for ever."""
         text = read(path)
-        others = [tie for tie in ManagedService.all() if tie != self._tie]
-        if path in shared_files(self._tie):
+        others = [service for service in ManagedService.all() if service != self._service]
+        if path in shared_files(self._service):
             return bool(text) and _start_commands(text) != _start_commands(wanted)
-        return any(tie.condition in text for tie in others)
+        return any(service.condition in text for service in others)
 
 
 def _start_commands(unit_text: str) -> list[str]:

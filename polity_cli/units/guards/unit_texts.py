@@ -1,6 +1,6 @@
 """Generates the supervisor unit and the drop-ins of a managed service.
 
-`tie.py` explains how they work together, and `layout.py` decides where they are installed.
+`managed_service.py` explains how they work together, and `layout.py` decides where they are installed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,9 +11,9 @@ from polity_cli.system.systemd import FOLDER, SESSION_CLEANUP, State
 from polity_cli.system.unit_files import DROP_IN, command_line, read, script_line
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members import cgroup, login_sessions
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 HEAD = "# Written by `polity service add`, and kept as it is. `polity service remove` deletes it.\n"
 _FIND_SESSIONS = Path(__file__).with_name("find_sessions.sh").read_text(encoding="utf-8")
@@ -21,33 +21,33 @@ _STOP_SESSIONS = _FIND_SESSIONS + Path(__file__).with_name("stop_sessions.sh").r
 _LAST_RESORT = _FIND_SESSIONS + Path(__file__).with_name("last_resort.sh").read_text(encoding="utf-8")
 
 
-def supervisor(tie: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
+def supervisor(service: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
     """Return the unit of the supervisor, which runs `command`."""
     line = SupervisorCommand.of(command)
-    definition = line.definition(default_role=tie.stem)
+    definition = line.definition(default_role=service.stem)
     bounds = Bounds.of_lease(int(line.values("lease")[-1]))
     ips = [address.partition("/")[0] for address in definition.addresses]
-    arguments = [tie.runtime_folder, f"{bounds.kill_grace_s:g}", str(cgroup.mount()), *ips]
+    arguments = [service.runtime_folder, f"{bounds.kill_grace_s:g}", str(cgroup.mount()), *ips]
     # Bound services stop before the supervisor. Mounts, and the services below them, stop in its time.
     stop_time = "TimeoutStopSec=infinity\n" if definition.mounts else ""
     return f"""[Unit]
-Description=polity: runs {tie.stem} while this node holds its role
+Description=polity: runs {service.stem} while this node holds its role
 # At a shutdown the services stop first, and then the role is given back while Serf still runs.
 After=serf.service polity.service
-{_supervisor_order(tie, definition, members)}ConditionFileIsExecutable={command[0].replace("%", "%%")}
+{_supervisor_order(service, definition, members)}ConditionFileIsExecutable={command[0].replace("%", "%%")}
 StartLimitIntervalSec=0
 
 [Service]
 Type=exec
 ExecStart={command_line(command)}
-ExecReload={command_line([*line.program, "service", "reload", "--", tie.supervisor])}
+ExecReload={command_line([*line.program, "service", "reload", "--", service.supervisor])}
 # polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the services.
 NotifyAccess=main
 WatchdogSignal=SIGKILL
 ExecStopPost=-{script_line(_LAST_RESORT, "last-resort", arguments)}
 # A health check that cannot be killed must not delay that.
 KillMode=process
-{stop_time}RuntimeDirectory={tie.runtime_folder.removeprefix("/run/")}
+{stop_time}RuntimeDirectory={service.runtime_folder.removeprefix("/run/")}
 SyslogIdentifier=polity
 Restart=always
 RestartSec=1
@@ -57,11 +57,11 @@ WantedBy=multi-user.target
 """
 
 
-def _supervisor_order(tie: ManagedService, definition: Definition, members: Iterable[State]) -> str:
+def _supervisor_order(service: ManagedService, definition: Definition, members: Iterable[State]) -> str:
     text = ""
     for unit in definition.services:
         text += f"After={unit}\n" if unit in definition.before_mounts else f"Before={unit}\n"
-    needed = list(fence_of(tie, definition).shared_units())
+    needed = list(fence_of(service, definition).shared_units())
     for state in members:
         needed += kind_of(state["Id"], state).needed_by_supervisor(state)
     for unit in dict.fromkeys(needed):
@@ -70,20 +70,20 @@ def _supervisor_order(tie: ManagedService, definition: Definition, members: Iter
     return text
 
 
-def guard(tie: ManagedService, definition: Definition, unit: str) -> str:
+def guard(service: ManagedService, definition: Definition, unit: str) -> str:
     """Return a drop-in that lets a unit start only when this member may."""
-    text = f"[Unit]\n{tie.condition}"
+    text = f"[Unit]\n{service.condition}"
     position = definition.units.index(unit)
     if position > 0 or unit in definition.mounts:  # a mount has no turn over a running service
-        text += f"ConditionPathExists={tie.turn(position)}\n"
+        text += f"ConditionPathExists={service.turn(position)}\n"
     return text
 
 
-def member(tie: ManagedService, definition: Definition, unit: str, state: State) -> str:
+def member(service: ManagedService, definition: Definition, unit: str, state: State) -> str:
     """Return the drop-in of a named unit."""
-    text = guard(tie, definition, unit) + kind_of(unit, state).drop_in(tie, definition, state)
+    text = guard(service, definition, unit) + kind_of(unit, state).drop_in(service, definition, state)
     if unit in definition.services and _needs_session_cleanup(unit, state):
-        arguments = [unit, tie.permit, str(cgroup.mount()), str(login_sessions.GRACE_S)]
+        arguments = [unit, service.permit, str(cgroup.mount()), str(login_sessions.GRACE_S)]
         text += f"[Service]\nExecStopPost=-+{script_line(_STOP_SESSIONS, SESSION_CLEANUP, arguments)}\n"
     return text
 

@@ -16,9 +16,9 @@ from polity_cli.units.guards import inspection
 from polity_cli.units.guards.accounts import account_ids
 from polity_cli.units.guards.data_disks import DataDisk
 from polity_cli.units.guards.repair import Repair
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Disk, Effect, Findings, ServiceProblem
+from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem
 
 _AT_REST_S = 120.0
 """Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
@@ -33,10 +33,10 @@ _PAUSE_S = 1.0
 class ServiceInspector:
     """Keeps the latest findings about a tie. The simulation replaces this class."""
 
-    def __init__(self, tie: ManagedService, definition: Definition) -> None:
-        self._tie = tie
+    def __init__(self, service: ManagedService, definition: Definition) -> None:
+        self._service = service
         self._definition = definition
-        self._repair = Repair(tie)
+        self._repair = Repair(service)
         self._findings = Findings()
         self._disk_problems: tuple[ServiceProblem, ...] = ()
         self._publish_lock = threading.Lock()
@@ -59,7 +59,7 @@ class ServiceInspector:
         with ending.waking(self._wakeup.wake):
             while not ending.is_set():
                 findings = Findings(self._find_flaws(), self._find_disks(), self._find_account_ids())
-                logger.debug("the inspection of %s has found %s", self._tie.stem, findings)
+                logger.debug("the inspection of %s has found %s", self._service.stem, findings)
                 if findings != self._findings and not ending.is_set():
                     _log_new(findings.flaws, self._findings.flaws)
                     self._findings = findings
@@ -89,7 +89,7 @@ class ServiceInspector:
                     self._wakeup.wake()
                     return self._findings.flaws
                 states = inspection.look(self._definition.units)
-            return (*inspection.inspect(self._tie, self._definition, states), *self._repair.flaws)
+            return (*inspection.inspect(self._service, self._definition, states), *self._repair.flaws)
         except (Unfit, OSError, ValueError) as error:
             # Silence is not "well", so what was found stays.
             failure = ServiceProblem(

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from polity_cli.system import processes
 from polity_cli.system.log import logger
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 
 
 @contextmanager

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
-from polity_cli.wire.ties import Disk
+from polity_cli.wire.managed_services import Disk
 
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _BLOCK_DEVICES = "/sys/class/block"

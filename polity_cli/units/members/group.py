@@ -23,6 +23,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start, StopFacts
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.removal import Removal
@@ -30,7 +31,6 @@ from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot, tried_s
 from polity_cli.units.members.snapshot_reader import SnapshotReader
 from polity_cli.units.members.unit_watcher import UnitWatcher
-from polity_cli.units.tie import ManagedService
 
 _REFUSED_S = 1.0
 """Before a start that systemd has refused is tried again. Each attempt costs three processes."""
@@ -69,16 +69,16 @@ class _ResourceGoalPeriod:
 class Group:
     """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
 
-    def __init__(self, tie: ManagedService, definition: Definition, wake: Callable[..., object]) -> None:
+    def __init__(self, service: ManagedService, definition: Definition, wake: Callable[..., object]) -> None:
         self.on_patrol: Callable[[], object] = lambda: None
         """Is called after each search for strays, in the thread that makes it."""
-        self._tie = tie
-        self._members = Members(tie, definition)
+        self._service = service
+        self._members = Members(service, definition)
         self.addresses = self._members.address_keeper
         self.addresses.on_change = wake
         self._watcher = UnitWatcher(self._members, systemd_signals.listener)
         self._snapshots = SnapshotReader(self._members, self._watcher)
-        self._restarts = Restarts(f"{tie.runtime_folder}/restarts")
+        self._restarts = Restarts(f"{service.runtime_folder}/restarts")
         self._wake = wake
         self._shift = _ResourceGoalPeriod(ResourceRequest())
         self._starting = threading.Lock()
@@ -146,24 +146,24 @@ class Group:
 
     def tidy_up(self) -> None:
         """Clear the traces of a checked stop."""
-        _unlink(self._tie.members_file)
+        _unlink(self._service.members_file)
         self._members.reset_failed()
 
     def units_with_turn(self) -> list[str]:
         units = self._members.definition.units
-        return [unit for number, unit in enumerate(units) if os.path.exists(self._tie.turn(number))]
+        return [unit for number, unit in enumerate(units) if os.path.exists(self._service.turn(number))]
 
     def noted_stop_s(self) -> float:
         """Return the time of `note_stop`, also if an earlier supervisor has noted it."""
-        return float(read(self._tie.stopped_file) or 0)
+        return float(read(self._service.stopped_file) or 0)
 
     def note_stop(self, stopped_s: float) -> None:
         """Keep the time of a person's stop until the next boot. 0 removes it."""
         with suppress(OSError):  # then only this process knows
             if stopped_s:
-                files.replace(self._tie.stopped_file, repr(stopped_s).encode(), 0o644)
+                files.replace(self._service.stopped_file, repr(stopped_s).encode(), 0o644)
             else:
-                os.unlink(self._tie.stopped_file)
+                os.unlink(self._service.stopped_file)
 
     def _begin_shift(self, wish: ResourceRequest) -> None:
         if wish.duty is ResourceGoal.RUN:
@@ -174,7 +174,7 @@ class Group:
         if earlier.removal is not None:
             earlier.removal.close()
         if wish.duty in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
-            _unlink(self._tie.members_file)
+            _unlink(self._service.members_file)
         if wish.duty is ResourceGoal.LET_GO:
             self.addresses.leave()
         if wish.duty is ResourceGoal.STOP:
@@ -185,9 +185,9 @@ class Group:
             shift.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
             self._wake()
 
-        ends_term = os.path.exists(self._tie.permit)
-        _unlink(self._tie.permit)
-        _unlink(self._tie.unblock_file)
+        ends_term = os.path.exists(self._service.permit)
+        _unlink(self._service.permit)
+        _unlink(self._service.unblock_file)
         shift.removal = Removal(
             self._members,
             self._wait_for_starts,
@@ -200,7 +200,7 @@ class Group:
 
     def _prepare_term(self) -> None:
         members = self._members
-        if not os.path.exists(self._tie.permit):  # otherwise this process has inherited a term
+        if not os.path.exists(self._service.permit):  # otherwise this process has inherited a term
             members.begin_term()
             members.list_for_last_resort()
             self._restarts.clear()
@@ -212,9 +212,9 @@ class Group:
         definition = self._members.definition
         shift = self._shift
         if blocks_starts and not definition.disk_layers:  # the permit is the first service's only condition
-            _unlink(self._tie.permit)
+            _unlink(self._service.permit)
         else:
-            files.replace(self._tie.permit, _environment_file(environment), 0o644)
+            files.replace(self._service.permit, _environment_file(environment), 0o644)
         shift.blocks_starts = blocks_starts
         if blocks_starts:
             for unit in definition.servers:
@@ -318,7 +318,7 @@ class Group:
         text = f"{found}, although this node does not hold {self._members.definition.role}"
         logger.error("%s. Stopping it", text)
         with suppress(OSError):
-            files.replace(self._tie.stray_file, text.encode(errors="replace"), 0o644)
+            files.replace(self._service.stray_file, text.encode(errors="replace"), 0o644)
 
 
 def _facts_of(removal: Removal | None) -> StopFacts:

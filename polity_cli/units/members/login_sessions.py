@@ -28,7 +28,7 @@ from polity_cli.system.systemd import State, SubState
 from polity_cli.system.unit_files import read
 from polity_cli.units.members import cgroup
 from polity_cli.units.members.states import time_of
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 PROPERTIES = (
     *("PAMName", "MainPID", "ExecStartPost", "InactiveExitTimestampMonotonic"),

@@ -15,6 +15,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system import files, processes, systemd
 from polity_cli.system.systemd import ActiveState, State
 from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import cgroup, login_sessions, parts, starters, stop_commands
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.addresses import addresses_of
@@ -23,7 +24,6 @@ from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.sight import ResourceObservation
-from polity_cli.units.tie import ManagedService
 
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
@@ -42,8 +42,8 @@ _PROPERTIES = (
 
 
 class Members:
-    def __init__(self, tie: ManagedService, definition: Definition) -> None:
-        self.tie = tie
+    def __init__(self, service: ManagedService, definition: Definition) -> None:
+        self.service = service
         self.definition = definition
         self.addresses = addresses_of(definition.addresses, definition.interfaces)
         self.address_keeper = AddressKeeper(self.addresses)
@@ -168,7 +168,7 @@ class Members:
 
     def set_turn(self, unit: str, *, may_start: bool) -> None:
         """Create or remove the file that a named unit needs beside the permit. Raises OSError."""
-        path = self.tie.turn(self.definition.units.index(unit))
+        path = self.service.turn(self.definition.units.index(unit))
         if not may_start:
             with suppress(FileNotFoundError):
                 os.unlink(path)
@@ -179,7 +179,7 @@ class Members:
         """Tell the supervisor's ExecStopPost= which units to end. Raises OSError."""
         early = self.definition.before_mounts
         names = (name for name in self.names if not is_mount(name) and name not in early)
-        files.replace(self.tie.members_file, "\n".join(names).encode(), 0o644)
+        files.replace(self.service.members_file, "\n".join(names).encode(), 0o644)
 
     def reset_failed(self) -> None:
         """Clear the failures that the role's log has, because a standby that shows them would seem sick.

@@ -111,7 +111,7 @@ class Removal:
             self._steps.is_killed = True
             self._members.address_keeper.drop()
             self._steps.killed.update(self._members.kill())
-            for job in disk_jobs.kill(self._members.tie):
+            for job in disk_jobs.kill(self._members.service):
                 logger.warning("the job %s did not stop in time to unmount its disk, and was killed", job)
             self._wakeup.wake()
             if self._steps.killed:
@@ -145,7 +145,7 @@ class Removal:
         wait_for_starts()
         while not self._closed.is_set():
             with suppress(FileNotFoundError):
-                os.unlink(self._members.tie.unblock_file)
+                os.unlink(self._members.service.unblock_file)
                 self._steps.is_forgiven = True
             try:
                 left = self._sweep(self._look())
@@ -210,9 +210,9 @@ class Removal:
     def _remaining_jobs(self) -> list[str]:
         """Return the `--with` jobs that an unmount must wait for. They stop once the permit is gone."""
         if self._steps.is_killed:
-            disk_jobs.kill(self._members.tie)  # a command may have forked during the first kill
+            disk_jobs.kill(self._members.service)  # a command may have forked during the first kill
             return []
-        return sorted(disk_jobs.running(self._members.tie))
+        return sorted(disk_jobs.running(self._members.service))
 
     def _due_in(self, stage: list[str], states: dict[str, State]) -> list[str]:
         """Return the units of a stage that may stop now. A service may need its parts until it is down."""

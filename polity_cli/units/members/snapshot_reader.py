@@ -90,7 +90,7 @@ class SnapshotReader:
 
     def _look_for_job(self) -> float:
         """Return `job_until_s`. A job that was killed has left no time, and counts as ending now."""
-        until_s = job_lock.held_until_s(self._members.tie)
+        until_s = job_lock.held_until_s(self._members.service)
         if until_s < self._job_until_s == inf:
             self._job_until_s = monotonic()
             self._watcher.wake()  # the signal of its last start may still be on its way

@@ -22,13 +22,13 @@ from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
+from polity_cli.units.managed_service import ManagedService, service_of_role, services_with
 from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, rivals
 from polity_cli.units.setup.supervisor_state import lines_in_force
-from polity_cli.units.tie import ManagedService, tie_of_role, ties_with
 from polity_cli.wire.fence import Fence
 
 _POLL_S = 0.1
@@ -64,7 +64,7 @@ def check_line(definition: Definition, lease_s: int, seats: int) -> None:
 class Admitted(NamedTuple):
     """`definition` has its role, and the units by the names that systemd gives them."""
 
-    tie: ManagedService
+    service: ManagedService
     definition: Definition
     states: dict[str, State]
 
@@ -74,13 +74,13 @@ def admit(definition: Definition, seats: int, dropped: Collection[str], state_di
     states = inspection.find(definition.units)
     definition = definition._replace(units=tuple(states))
     check_node(definition, states, state_dir)
-    tie, definition = choose_tie(definition, dropped)
-    _check_no_unfinished_drop(tie, definition)
-    _check_parts_are_free(tie, states)
-    check_fence(tie, definition)
+    service, definition = choose_service(definition, dropped)
+    _check_no_unfinished_drop(service, definition)
+    _check_parts_are_free(service, states)
+    check_fence(service, definition)
     check_unreserved(definition.role)
     check_seats(definition.role, seats)
-    return Admitted(tie, definition, states)
+    return Admitted(service, definition, states)
 
 
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
@@ -97,10 +97,10 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
         _check_addresses(definition)
 
 
-def _check_parts_are_free(tie: ManagedService, states: Mapping[str, State]) -> None:
+def _check_parts_are_free(service: ManagedService, states: Mapping[str, State]) -> None:
     """Raise BadInput if a unit would get the guards of two ties, which have the same file."""
     parts = [part for state in states.values() for part in parts_of(state)]
-    others = [other for other in ManagedService.all() if other != tie]
+    others = [other for other in ManagedService.all() if other != service]
     for unit in (*states, *parts):
         drop_in = read(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}")
         for other in others:
@@ -112,10 +112,10 @@ def _check_parts_are_free(tie: ManagedService, states: Mapping[str, State]) -> N
                 )
 
 
-def check_fence(tie: ManagedService, definition: Definition) -> None:
+def check_fence(service: ManagedService, definition: Definition) -> None:
     """Raise Unfit if the line would newly rely on a fence that is known not to work here."""
-    if definition.fence != tie.definition().fence:
-        fence_of(tie, definition).check_new()
+    if definition.fence != service.definition().fence:
+        fence_of(service, definition).check_new()
 
 
 def _check_addresses(definition: Definition) -> None:
@@ -124,7 +124,9 @@ def _check_addresses(definition: Definition) -> None:
     address_conflicts.check_here(definition)
 
 
-def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[ManagedService, Definition]:
+def choose_service(
+    definition: Definition, dropped: Collection[str] = ()
+) -> tuple[ManagedService, Definition]:
     """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
 
     A tie keeps its name when its members change. Its role depends on the line alone. The line may
@@ -138,21 +140,21 @@ def choose_tie(definition: Definition, dropped: Collection[str] = ()) -> tuple[M
         definition = definition._replace(
             role=ManagedService.named_after(definition).stem.removesuffix(".mount")
         )
-    known = ties_with(*definition.members)
-    of_role = tie_of_role(definition.role)
+    known = services_with(*definition.members)
+    of_role = service_of_role(definition.role)
     if of_role is not None and of_role not in known:
         if known or not _replaces_all(of_role.definition(), definition, dropped):
             raise _taken(of_role)
         known = [of_role]
     if not known:
         return ManagedService.new_for(definition), definition
-    tie = of_role or known[0]
+    service = of_role or known[0]
     for other in known:
-        if other != tie:
+        if other != service:
             raise _taken(other)
-    _check_no_unit_forgotten(tie.definition(), definition, dropped)
-    _check_role_kept(tie.definition(), definition, has_default_role=has_default_role)
-    return tie, definition
+    _check_no_unit_forgotten(service.definition(), definition, dropped)
+    _check_role_kept(service.definition(), definition, has_default_role=has_default_role)
+    return service, definition
 
 
 def _replaces_all(before: Definition, after: Definition, dropped: Collection[str]) -> bool:
@@ -162,9 +164,9 @@ def _replaces_all(before: Definition, after: Definition, dropped: Collection[str
     return bool(after.addresses)
 
 
-def _check_no_unfinished_drop(tie: ManagedService, definition: Definition) -> None:
+def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -> None:
     """Raise BadInput if another supervisor still runs a member that its file has no more."""
-    others = [other for other in ManagedService.all() if other != tie]
+    others = [other for other in ManagedService.all() if other != service]
     for other, line in lines_in_force(others).items():
         running = line.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
@@ -211,7 +213,7 @@ def _check_role_kept(before: Definition, after: Definition, *, has_default_role:
 
 
 def check_cluster(
-    session: Session, tie: ManagedService, definition: Definition, interruption: Stop, timeout_s: float
+    session: Session, service: ManagedService, definition: Definition, interruption: Stop, timeout_s: float
 ) -> list[str]:
     """Raise PolityError unless the other nodes allow this line. Returns warnings.
 
@@ -219,11 +221,11 @@ def check_cluster(
     """
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
-    warnings = _check_home(session, tie, definition)
-    warnings += rivals.check(session, tie, definition, Deadline(timeout_s))
+    warnings = _check_home(session, service, definition)
+    warnings += rivals.check(session, service, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
-    warnings += disk_fence.admit(session.node, tie.definition(), definition)
-    lasting = _changed_lasting_members(tie, definition)
+    warnings += disk_fence.admit(session.node, service.definition(), definition)
+    lasting = _changed_lasting_members(service, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(
             f"{role} must be paused for this change, because {', '.join(lasting)} could otherwise be left "
@@ -236,7 +238,7 @@ def check_cluster(
     return warnings
 
 
-def _check_home(session: Session, tie: ManagedService, definition: Definition) -> list[str]:
+def _check_home(session: Session, service: ManagedService, definition: Definition) -> list[str]:
     """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
     home = definition.prefer
     if home is None:
@@ -246,7 +248,7 @@ def _check_home(session: Session, tie: ManagedService, definition: Definition) -
     if known_as(home, nodes) in nodes:
         return []
     problem = f"there is no node named {home}, so it cannot be the preferred node of {definition.role}"
-    if tie.definition().prefer == home:
+    if service.definition().prefer == home:
         return [problem]
     raise BadInput(
         problem,
@@ -254,11 +256,11 @@ def _check_home(session: Session, tie: ManagedService, definition: Definition) -
     )
 
 
-def _changed_lasting_members(tie: ManagedService, definition: Definition) -> list[str]:
+def _changed_lasting_members(service: ManagedService, definition: Definition) -> list[str]:
     """Return the new and the dropped members that a node whose line lacks them would leave behind."""
-    if tie not in ManagedService.all():
+    if service not in ManagedService.all():
         return []
-    changed = set(tie.definition().units) ^ set(definition.units)
+    changed = set(service.definition().units) ^ set(definition.units)
     states = inspection.look(sorted(changed))
     return [unit for unit, state in states.items() if kind_of(unit, state).is_lasting(state)]
 

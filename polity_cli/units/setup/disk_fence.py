@@ -11,9 +11,9 @@ from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.storage.registry import storage_of
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.fence import Fence
 
 _BY_HAND = f'See "Freeing a disk" in {manual_page("guides/disk-fence.md")}.'
@@ -83,19 +83,19 @@ def _why_keep(session: Session, role: str) -> str:
 
 def prove_refusal(node: str) -> list[str]:
     """Raise PolityError unless the storage of each role for which this node stands by refuses it."""
-    ties = [tie for tie in ManagedService.all() if tie.definition().fence == Fence.DISK]
-    standing_by = [tie for tie in ties if not state_of(tie).may_have_work]
+    services = [service for service in ManagedService.all() if service.definition().fence == Fence.DISK]
+    standing_by = [service for service in services if not state_of(service).may_have_work]
     if not standing_by:
         raise StillWorking(
             f"the fence was not tested: {node} is not a standby for any service with --fence disk",
             hint="run this on a standby, while another node holds the role",
         )
     lines = []
-    for tie in ties:
-        definition = tie.definition()
+    for service in services:
+        definition = service.definition()
         seen = (
             storage_of(definition).prove_refusal(node)
-            if tie in standing_by
+            if service in standing_by
             else ["not tested, because it is running on this node"]
         )
         lines += [f"{definition.role}: {text}" for text in seen]

@@ -17,12 +17,12 @@ from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units import pending_change
 from polity_cli.units.guards import inspection, layout
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import rollback, uninstall
 from polity_cli.units.setup.supervisor_state import session_for
-from polity_cli.units.tie import ManagedService
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import WorkReport
 
@@ -33,7 +33,9 @@ _UNDO_S = 30.0
 _POLL_S = 0.5
 
 
-def undo(tie: ManagedService, change: PendingChange, failure: str, announce: Callable[[str], None]) -> str:
+def undo(
+    service: ManagedService, change: PendingChange, failure: str, announce: Callable[[str], None]
+) -> str:
     """Undo an adoption if that is safe, and return a description of the result. Raises Unfit.
 
     `announce` receives a warning just before the first step that leaves a resource unmanaged. It must show
@@ -43,7 +45,7 @@ def undo(tie: ManagedService, change: PendingChange, failure: str, announce: Cal
     adopted = ", ".join(change.adopted)
     with layout.changing():
         try:
-            _prepare(tie, change)
+            _prepare(service, change)
         except PolityError as error:
             return (
                 f"the definition of {role} was saved, but the service failed: {failure}. It stays managed, "
@@ -53,10 +55,10 @@ def undo(tie: ManagedService, change: PendingChange, failure: str, announce: Cal
         danger = "Do not add it on another node, or it will run on both"
         try:
             if change.previous_command:
-                rollback.restore(tie, change, failure)
-                pending_change.delete(tie)
+                rollback.restore(service, change, failure)
+                pending_change.delete(service)
             else:
-                _unmanage(tie, change)
+                _unmanage(service, change)
         except PolityError as error:
             return (
                 f"the definition of {role} was saved, but the service failed: {failure}. Undoing that failed "
@@ -68,32 +70,32 @@ def undo(tie: ManagedService, change: PendingChange, failure: str, announce: Cal
     )
 
 
-def _prepare(tie: ManagedService, change: PendingChange) -> None:
+def _prepare(service: ManagedService, change: PendingChange) -> None:
     """Take the steps that leave the service managed. Raises PolityError if the undo must not follow."""
-    _check_still_pending(tie, change)
+    _check_still_pending(service, change)
     if change.previous_command:
         return
     joined = Deadline(_JOIN_S)
-    rollback.stop_added_units(tie, change)
+    rollback.stop_added_units(service, change)
     sleep(joined.left_s())
-    target = uninstall.Target.of(tie)
+    target = uninstall.Target.of(service)
     for unit, state in inspection.look(target.definition.units).items():
         if unit in change.running and not is_running(state):
             raise Unfit(f"{unit} is no longer running")
     uninstall.check_can_let_go(target)
     with session_for(target.line) as session:
         uninstall.check_last_node(session, target.definition.role, Deadline(QUERY_TIMEOUT_S))
-    _check_still_pending(tie, change)
+    _check_still_pending(service, change)
 
 
-def _check_still_pending(tie: ManagedService, change: PendingChange) -> None:
-    if pending_change.read(tie) != change:
+def _check_still_pending(service: ManagedService, change: PendingChange) -> None:
+    if pending_change.read(service) != change:
         raise Unfit("the service was changed, stopped or pinned in the meantime")
 
 
-def _unmanage(tie: ManagedService, change: PendingChange) -> None:
+def _unmanage(service: ManagedService, change: PendingChange) -> None:
     """Leave the adopted units running as ordinary units, like `polity service remove --keep-running`."""
-    target = uninstall.Target.of(tie)
+    target = uninstall.Target.of(service)
     definition = target.definition
     uninstall.remove(target, keeps_running=True)
     for address in map(Address, definition.addresses):
@@ -105,7 +107,7 @@ def _unmanage(tie: ManagedService, change: PendingChange) -> None:
     with suppress(PolityError), session_for(target.line) as session:  # status reports a role that is left
         seats = int(target.line.value("max") or 1)
         retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
-    uninstall.delete_tombstone(tie)
+    uninstall.delete_tombstone(service)
 
 
 def wait_for_other_nodes(session: Session, role: str, timeout_s: float, say: Callable[[str], None]) -> None:

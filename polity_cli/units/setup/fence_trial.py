@@ -10,8 +10,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.units import watchdog_owner
 from polity_cli.units.fences import watchdog, watchdog_devices
 from polity_cli.units.fences.watchdog_devices import Device
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import ManagedService
 
 
 def check_node_is_spare(session: Session, deadline: Deadline) -> None:

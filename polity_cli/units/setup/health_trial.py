@@ -11,21 +11,21 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _DECISIVE_OPTIONS = ("health-cmd", "health-timeout")
 _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
-def is_due(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> bool:
+def is_due(service: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> bool:
     """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
     if line.value("health-cmd") is None:
         return False
     if not plan.holds:
         return plan.way is ApplyMethod.ADOPT
-    old = state_of(tie).line
+    old = state_of(service).line
     if all(old.value(name) == line.value(name) for name in _DECISIVE_OPTIONS):
         return False
     units = systemd.show(old.units, ["ActiveState"])
@@ -33,7 +33,7 @@ def is_due(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> b
 
 
 def run(
-    session: Session, tie: ManagedService, job: Job, definition: Definition, plan: ServicePlan
+    session: Session, service: ManagedService, job: Job, definition: Definition, plan: ServicePlan
 ) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
@@ -41,7 +41,7 @@ def run(
     member, then gets a warning.
     """
     assert job.health is not None
-    environment = _environment_of_unit(tie) | _role_variables(session, tie, job)
+    environment = _environment_of_unit(service) | _role_variables(session, service, job)
     try:
         failure = check_once(job.health, environment)
     except OSError as error:
@@ -58,9 +58,9 @@ def run(
     raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
 
 
-def _role_variables(session: Session, tie: ManagedService, job: Job) -> dict[str, str]:
+def _role_variables(session: Session, service: ManagedService, job: Job) -> dict[str, str]:
     """Return what the supervisor tells a check about its role. Raises PolityError."""
-    seat = state_of(tie).seat
+    seat = state_of(service).seat
     deadline = Deadline(QUERY_TIMEOUT_S)
     name = seat_names(session, job.role, seat, deadline)[-1]
     tenure = session.tenure_of(name, deadline=deadline)
@@ -72,9 +72,9 @@ def _role_variables(session: Session, tie: ManagedService, job: Job) -> dict[str
     }
 
 
-def _environment_of_unit(tie: ManagedService) -> dict[str, str]:
+def _environment_of_unit(service: ManagedService) -> dict[str, str]:
     """Return the variables that systemd has given to the supervisor, or else those that each unit gets."""
-    (unit,) = systemd.show([tie.supervisor], ["MainPID"])
+    (unit,) = systemd.show([service.supervisor], ["MainPID"])
     entries = read(f"/proc/{unit['MainPID']}/environ").split("\0")[:-1]
     entries = entries or systemd.systemctl("show-environment").splitlines()
     pairs = (entry.partition("=") for entry in entries)

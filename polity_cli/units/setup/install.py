@@ -14,36 +14,36 @@ from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import FileChanges, apply, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.members import Members
 from polity_cli.units.setup import reloading, stopping, uninstall
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor import adoption, control
 from polity_cli.units.supervisor.control import ControlCommand
-from polity_cli.units.tie import ManagedService
 
 
-def add(tie: ManagedService, definition: Definition, changes: FileChanges, plan: ServicePlan) -> None:
+def add(service: ManagedService, definition: Definition, changes: FileChanges, plan: ServicePlan) -> None:
     """Tie the members, and stand by. Raises Pinned, Unfit."""
     needrestart.exempt_units()
     undo = _undoing(changes)
     if plan.way is ApplyMethod.ADOPT:
-        _start_adopter(tie, definition, changes)
+        _start_adopter(service, definition, changes)
         drop_ins = {path: text for path, text in changes.written.items() if path.endswith(".conf")}
         changes = changes._replace(written=drop_ins)
     elif plan.way in (ApplyMethod.RENEW, ApplyMethod.START):
-        _prepare_start(tie, definition)
+        _prepare_start(service, definition)
     apply(changes)
-    systemd.systemctl("enable", "--", tie.supervisor)  # also reloads the units
+    systemd.systemctl("enable", "--", service.supervisor)  # also reloads the units
     if plan.way is ApplyMethod.RELOAD:
-        _reload(tie, definition, plan, undo)
-    stopping.stop_unused_fences(tie)
-    (supervisor,) = systemd.show([tie.supervisor], ["ActiveState"])
+        _reload(service, definition, plan, undo)
+    stopping.stop_unused_fences(service)
+    (supervisor,) = systemd.show([service.supervisor], ["ActiveState"])
     if systemd.is_down(supervisor):
-        stopping.end_members(Members(tie, definition))  # the supervisor reports what is left
+        stopping.end_members(Members(service, definition))  # the supervisor reports what is left
     # A start would wait for a `systemctl reload`, which waits for the end of this command.
     if supervisor["ActiveState"] not in (ActiveState.ACTIVE, ActiveState.RELOADING):
-        systemd.systemctl("start", "--", tie.supervisor)
+        systemd.systemctl("start", "--", service.supervisor)
 
 
 def _undoing(changes: FileChanges) -> FileChanges:
@@ -52,69 +52,69 @@ def _undoing(changes: FileChanges) -> FileChanges:
     return FileChanges(present, [path for path in changes.written if path not in present])
 
 
-def _prepare_start(tie: ManagedService, definition: Definition) -> None:
-    if os.path.exists(tie.supervisor_file):
-        stopping.stop_supervisor(tie, reasons.CHANGED)
+def _prepare_start(service: ManagedService, definition: Definition) -> None:
+    if os.path.exists(service.supervisor_file):
+        stopping.stop_supervisor(service, reasons.CHANGED)
     else:
-        _forget_failures(tie, definition)
-    stopping.clear_runtime_files(tie)
+        _forget_failures(service, definition)
+    stopping.clear_runtime_files(service)
 
 
-def _start_adopter(tie: ManagedService, definition: Definition, changes: FileChanges) -> None:
+def _start_adopter(service: ManagedService, definition: Definition, changes: FileChanges) -> None:
     """Start the supervisor before any drop-in: systemd stops a service that is bound to an inactive unit."""
     own = FileChanges(
         {path: text for path, text in changes.written.items() if not path.endswith(".conf")}, []
     )
     undo = _undoing(own)
-    stopping.clear_runtime_files(tie)
-    adoption.request(tie)
+    stopping.clear_runtime_files(service)
+    adoption.request(service)
     apply(own)
     systemd.systemctl("daemon-reload")
     try:
-        _start_fence(tie, definition)
-        fence_of(tie, definition).timeout_s()  # raises Unfit if the fence is unusable
-        _forget_failures(tie, definition)
-        systemd.systemctl("start", "--", tie.supervisor)
-        if not state_of(tie).is_active:  # this waits until it has read the request
-            journal = f"`journalctl -u {shell_word(tie.supervisor)}`"
-            raise Unfit(f"{tie.supervisor} does not start", hint=f"{journal} shows why")
+        _start_fence(service, definition)
+        fence_of(service, definition).timeout_s()  # raises Unfit if the fence is unusable
+        _forget_failures(service, definition)
+        systemd.systemctl("start", "--", service.supervisor)
+        if not state_of(service).is_active:  # this waits until it has read the request
+            journal = f"`journalctl -u {shell_word(service.supervisor)}`"
+            raise Unfit(f"{service.supervisor} does not start", hint=f"{journal} shows why")
     except Unfit as error:
-        uninstall.untie(tie, undo)
+        uninstall.remove_service(service, undo)
         raise Unfit(
             f"{definition.text} is still running, but polity is not managing it: {error}", hint=error.hint
         ) from None
 
 
-def _start_fence(tie: ManagedService, definition: Definition) -> None:
-    for unit in fence_of(tie, definition).shared_units():
+def _start_fence(service: ManagedService, definition: Definition) -> None:
+    for unit in fence_of(service, definition).shared_units():
         systemd.systemctl("start", "--", unit)
 
 
-def _forget_failures(tie: ManagedService, definition: Definition) -> None:
+def _forget_failures(service: ManagedService, definition: Definition) -> None:
     """Reset failed units, because a failure from before the tie is no failed stop under a role."""
-    for name, state in Members(tie, definition).look().items():
+    for name, state in Members(service, definition).look().items():
         if state["ActiveState"] == ActiveState.FAILED:
             systemd.systemctl("reset-failed", "--", name)
 
 
-def _reload(tie: ManagedService, definition: Definition, plan: ServicePlan, undo: FileChanges) -> None:
+def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, undo: FileChanges) -> None:
     """Have the supervisor take up the written line. If it refuses, put the earlier files back."""
-    earlier_line = state_of(tie).line
+    earlier_line = state_of(service).line
     try:
-        _start_fence(tie, definition)
-        error = control.order(tie, ControlCommand.RELOAD, Deadline(reloading.LIMIT_S))
+        _start_fence(service, definition)
+        error = control.order(service, ControlCommand.RELOAD, Deadline(reloading.LIMIT_S))
     except Unfit as failure:
         error = str(failure)
     except TimeoutError:  # the order stands
-        raise _not_in_force(f"the supervisor is busy: {state_of(tie).record.text}") from None
+        raise _not_in_force(f"the supervisor is busy: {state_of(service).record.text}") from None
     if not error:
         return
-    supervisor = state_of(tie)
+    supervisor = state_of(service)
     if not supervisor.is_active or supervisor.line != earlier_line:
         raise _not_in_force(error)
     apply(undo)
     systemd.systemctl("daemon-reload")
-    stopping.stop_unused_fences(tie)
+    stopping.stop_unused_fences(service)
     if plan.cause:
         supervisor.check_unpinned()
     raise Unfit(f"the definition was not changed: {error}", hint="fix the cause, and run this command again")

@@ -39,9 +39,9 @@ def forget_former(before: Definition, after: Definition) -> None:
             handler.forget_proof(former.name)
 
 
-def check_name(role: str, resource: str, ties: Mapping[str, Mapping[str, WorkReport]]) -> None:
+def check_name(role: str, resource: str, services: Mapping[str, Mapping[str, WorkReport]]) -> None:
     """Raise BadInput unless role and resource go together on the other nodes: the mark has that name."""
-    for other_role, works in ties.items():
+    for other_role, works in services.items():
         for node, work in works.items():
             if has_mirror(work) and (other_role == role) != (work.mirror == resource):
                 raise BadInput(

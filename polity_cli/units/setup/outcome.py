@@ -15,11 +15,11 @@ from polity_cli.system.stop import Stop
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import reloading
 from polity_cli.units.setup.supervisor_state import SupervisorState, look_at
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import ManagedService
 from polity_cli.view.progress import ProgressState
 from polity_cli.wire.report import STEADY_S
 
@@ -46,16 +46,16 @@ class OutcomeWatcher:
     """Follows a service on this node. Create it before the change, because earlier failures do not count."""
 
     def __init__(
-        self, tie: ManagedService, definition: Definition, node: str, timeout_s: float, stop: Stop
+        self, service: ManagedService, definition: Definition, node: str, timeout_s: float, stop: Stop
     ) -> None:
-        self._tie = tie
+        self._service = service
         self._definition = definition
         self._role = definition.role
         self._node = node
         self._timeout_s = timeout_s
         self._stop = stop
         self._began_s = monotonic()
-        units = " ".join(f"-u {shell_line([unit])}" for unit in (tie.supervisor, *definition.units))
+        units = " ".join(f"-u {shell_line([unit])}" for unit in (service.supervisor, *definition.units))
         self._journal = f"`journalctl {units}`"
 
     def wait(self, change: PendingChange | None = None) -> AddResult:
@@ -69,7 +69,7 @@ class OutcomeWatcher:
         stable_deadline = Deadline(self._timeout_s + STEADY_S)
         rollback_deadline = Deadline(self._timeout_s + reloading.LIMIT_S)
         while True:
-            supervisor = look_at(self._tie)
+            supervisor = look_at(self._service)
             if change is not None:  # second, so that a restored service is never taken for the changed one
                 self._check_not_rolled_back(change)
             deadline = start_deadline
@@ -111,7 +111,7 @@ class OutcomeWatcher:
             hint = "correct --health-cmd and run this command again, or polity will stop the service"
             raise self._error(f"its health check cannot be run: {record.why_not_up}", hint)
         if record.mode is Mode.STOPPED:
-            restart = shell_line(["systemctl", "restart", self._tie.supervisor])
+            restart = shell_line(["systemctl", "restart", self._service.supervisor])
             hint = f"to make {node} a standby again, run `{restart}`"
             raise self._error(f"the service was stopped by hand on {node}", hint)
         if record.mode is Mode.PINNED and record.is_down:
@@ -150,15 +150,15 @@ class OutcomeWatcher:
 
     def _check_not_rolled_back(self, change: PendingChange) -> None:
         """If a rollback has begun, wait for it and raise Unfit with its result."""
-        stored = pending_change.read(self._tie)
-        if not (stored and stored.failure) and self._tie.command() == change.command:
+        stored = pending_change.read(self._service)
+        if not (stored and stored.failure) and self._service.command() == change.command:
             return
         with layout.changing(reloading.LIMIT_S):  # the rollback holds this lock until it is done
-            stored = pending_change.read(self._tie)
+            stored = pending_change.read(self._service)
             if stored is None or not stored.failure:
                 text = f"the definition of {self._role} was saved, but has been changed again meanwhile"
                 raise Unfit(text, hint="see `polity service list`")
-            pending_change.delete(self._tie)
+            pending_change.delete(self._service)
         if stored.rollback_error:
             raise self._error(
                 f"the change failed: {stored.failure}. It could not be rolled back: {stored.rollback_error}",
@@ -173,7 +173,7 @@ class OutcomeWatcher:
         """Wait for the restored service, and return a sentence about it."""
         deadline = Deadline(self._timeout_s)
         while True:
-            supervisor = look_at(self._tie)
+            supervisor = look_at(self._service)
             if supervisor is not None and supervisor.progress().is_up:
                 return f"{self._role} is up on {self._node} with its previous definition"
             if supervisor is not None and supervisor.record.is_waiting and not supervisor.record.awaits_retry:

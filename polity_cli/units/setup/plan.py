@@ -7,10 +7,10 @@ from typing import NamedTuple
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
 from polity_cli.units.supervisor import adoption, line_change
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 
 class ApplyMethod(Enum):
@@ -40,7 +40,7 @@ class ServicePlan(NamedTuple):
 
 
 def plan_for(
-    tie: ManagedService,
+    service: ManagedService,
     command: Sequence[str],
     states: Mapping[str, State],
     obstacle_to_adoption: Callable[[], str],
@@ -48,23 +48,23 @@ def plan_for(
     """Choose the way that stops the least. Raises PolityError."""
     line = SupervisorCommand.of(command)
     running = _running(line.values("ip"), states)
-    supervisor = state_of(tie)
+    supervisor = state_of(service)
     if supervisor.is_active and not supervisor.has_let_go:
-        return _plan_change(tie, supervisor, line, running)
+        return _plan_change(service, supervisor, line, running)
     if line_change.new_identity(supervisor.line, line) or line_change.restart_cause(supervisor.line, line):
         supervisor.check_unpinned()
     if not running:
         return ServicePlan(ApplyMethod.START, running)
     is_whole = not any(map(is_down, states.values()))
-    if layout.drop_ins_of(tie) and not is_whole:
+    if layout.drop_ins_of(service) and not is_whole:
         return ServicePlan(ApplyMethod.START, running, "it was left running by a previous supervisor")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
     return ServicePlan(ApplyMethod.START if cause else ApplyMethod.ADOPT, running, cause)
 
 
-def runs_unguarded(tie: ManagedService, definition: Definition) -> bool:
+def runs_unguarded(service: ManagedService, definition: Definition) -> bool:
     """Return whether members run without drop-ins, as amid an adoption or `remove --keep-running`."""
-    if layout.drop_ins_of(tie):
+    if layout.drop_ins_of(service):
         return False
     return bool(_running(definition.addresses, inspection.look(definition.units)))
 
@@ -75,10 +75,10 @@ def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]
 
 
 def _plan_change(
-    tie: ManagedService, supervisor: SupervisorState, line: SupervisorCommand, running: Sequence[str]
+    service: ManagedService, supervisor: SupervisorState, line: SupervisorCommand, running: Sequence[str]
 ) -> ServicePlan:
     old = supervisor.line
-    if old == line == SupervisorCommand.of(tie.command()):
+    if old == line == SupervisorCommand.of(service.command()):
         return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
     if cause := _why_renew(supervisor, line):

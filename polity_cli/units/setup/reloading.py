@@ -10,11 +10,11 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
 from polity_cli.units.supervisor import control, line_change
 from polity_cli.units.supervisor.control import ControlCommand
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 LIMIT_S = 180.0
 """A new line may need a restart, and systemd gives a stop 90 s by default."""
@@ -28,7 +28,7 @@ class ReloadResult(StrEnum):
 
 
 class Reloaded(NamedTuple):
-    tie: ManagedService
+    service: ManagedService
     result: ReloadResult
     why: str = ""
 
@@ -40,71 +40,71 @@ def reload_all() -> Iterator[Reloaded]:
         precedence_units.install()
         systemd.systemctl("daemon-reload")  # an interrupted run may have written files
         watchdog.renew_owner()
-        for tie in ManagedService.all():
+        for service in ManagedService.all():
             try:
-                _refresh_files(tie)
-                yield _reload(tie, may_restart_idle=True)
+                _refresh_files(service)
+                yield _reload(service, may_restart_idle=True)
             except (BadInput, Unfit) as error:
-                yield Reloaded(tie, ReloadResult.FAILED, str(error))
+                yield Reloaded(service, ReloadResult.FAILED, str(error))
 
 
-def tie_named(name: str) -> ManagedService:
+def service_named(name: str) -> ManagedService:
     """Return the tie with this role or this supervisor. Raises BadInput."""
-    for tie in ManagedService.all():
-        if name in (tie.supervisor, tie.definition().role):
-            return tie
+    for service in ManagedService.all():
+        if name in (service.supervisor, service.definition().role):
+            return service
     raise BadInput(f"this node has no service {name}", hint="`polity service list` shows the roles")
 
 
-def reload_one(tie: ManagedService) -> Reloaded:
+def reload_one(service: ManagedService) -> Reloaded:
     """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
     with layout.changing():
-        return _reload(tie, may_restart_idle=False)
+        return _reload(service, may_restart_idle=False)
 
 
-def _replace(tie: ManagedService) -> str:
+def _replace(service: ManagedService) -> str:
     """Have a supervisor execute the command in its file. Returns why it has not, or ""."""
     try:
-        return control.order(tie, ControlCommand.RELOAD, Deadline(LIMIT_S))
+        return control.order(service, ControlCommand.RELOAD, Deadline(LIMIT_S))
     except TimeoutError:
-        return f"the supervisor is busy and will reload later; its status is: {state_of(tie).record.text}"
+        return f"the supervisor is busy and will reload later; its status is: {state_of(service).record.text}"
 
 
-def _refresh_files(tie: ManagedService) -> None:
-    if runs_unguarded(tie, tie.definition()) and not state_of(tie).is_active:
+def _refresh_files(service: ManagedService) -> None:
+    if runs_unguarded(service, service.definition()) and not state_of(service).is_active:
         return  # systemd would stop a service that gets bound to an inactive supervisor
-    changes = layout.plan(tie, layout.wanted_files(tie, tie.command()))
+    changes = layout.plan(service, layout.wanted_files(service, service.command()))
     if changes.paths:
         apply(changes)
         systemd.systemctl("daemon-reload")
 
 
-def _why_work_would_stop(tie: ManagedService, supervisor: SupervisorState) -> str:
-    written = SupervisorCommand.of(tie.command())
+def _why_work_would_stop(service: ManagedService, supervisor: SupervisorState) -> str:
+    written = SupervisorCommand.of(service.command())
     if not (supervisor.holds and written.program):
         return ""
     cause = line_change.restart_cause(supervisor.line, written)
     return cause or line_change.lost_seat(supervisor.seat, written)
 
 
-def _reload(tie: ManagedService, *, may_restart_idle: bool) -> Reloaded:
-    supervisor = state_of(tie)
+def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
+    supervisor = state_of(service)
     if not supervisor.is_active:
-        return Reloaded(tie, ReloadResult.NOT_RUNNING)
+        return Reloaded(service, ReloadResult.NOT_RUNNING)
     if supervisor.left:
-        return Reloaded(tie, ReloadResult.FAILED, f"it is blocked: {supervisor.left}")
-    if cause := _why_work_would_stop(tie, supervisor):
+        return Reloaded(service, ReloadResult.FAILED, f"it is blocked: {supervisor.left}")
+    if cause := _why_work_would_stop(service, supervisor):
         why = (
             f"a `polity service add` has not finished, and requires a restart, because {cause}. "
             "Run that command again"
         )
-        return Reloaded(tie, ReloadResult.FAILED, why)
+        return Reloaded(service, ReloadResult.FAILED, why)
     if supervisor.takes_orders:
-        error = _replace(tie)
-        return Reloaded(tie, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
+        error = _replace(service)
+        return Reloaded(service, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):
-        return Reloaded(tie, ReloadResult.TOO_OLD, "its version is too old to reload in place")
-    systemd.systemctl("restart", "--", tie.supervisor)
-    if not state_of(tie).is_active:
-        return Reloaded(tie, ReloadResult.FAILED, "it failed to restart")
-    return Reloaded(tie, ReloadResult.REPLACED)
+        return Reloaded(service, ReloadResult.TOO_OLD, "its version is too old to reload in place")
+    systemd.systemctl("restart", "--", service.supervisor)
+    if not state_of(service).is_active:
+        return Reloaded(service, ReloadResult.FAILED, "it failed to restart")
+    return Reloaded(service, ReloadResult.REPLACED)

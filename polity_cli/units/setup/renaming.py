@@ -7,8 +7,8 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
+from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.units.setup.supervisor_state import session_for
-from polity_cli.units.tie import SupervisorCommand
 
 
 def retire_former_role(former: SupervisorCommand, new: SupervisorCommand) -> str:

@@ -14,16 +14,16 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards.accounts import account_ids
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.units.setup import mirrors
-from polity_cli.units.tie import ManagedService
 from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.wire.fence import Fence
+from polity_cli.wire.managed_services import Findings, Match, Overlap, RoleResources, managed_services_by_role
 from polity_cli.wire.report import NodeReport, Origin, WorkReport
-from polity_cli.wire.ties import Findings, Match, Overlap, RoleResources, ties_by_role
 
 
-def check(session: Session, tie: ManagedService, definition: Definition, deadline: Deadline) -> list[str]:
+def check(session: Session, service: ManagedService, definition: Definition, deadline: Deadline) -> list[str]:
     """Raise BadInput if the line would make a new conflict. Returns warnings. Raises PolityError.
 
     A conflict that exists already does not keep a person from changing an option. `polity status` shows it.
@@ -31,26 +31,26 @@ def check(session: Session, tie: ManagedService, definition: Definition, deadlin
     role = session.name_of(definition.role, deadline=deadline)
     use = uses.read(session, role, deadline)
     reports = read_reports(session)
-    known = members_so_far(tie) if tie.definition().role == definition.role else set()
+    known = members_so_far(service) if service.definition().role == definition.role else set()
     if not known:
         check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
-    reports.pop(session.node, None)  # its files say more, and `choose_tie` has read them
-    ties = ties_by_role(reports)
-    if tie.command() and not known:
-        old_role = session.name_of(tie.definition().role, deadline=deadline)
+    reports.pop(session.node, None)  # its files say more, and `choose_service` has read them
+    services = managed_services_by_role(reports)
+    if service.command() and not known:
+        old_role = session.name_of(service.definition().role, deadline=deadline)
         if old_role != role:
-            _check_old_role_rests(session, old_role, ties.pop(old_role, {}), deadline)
+            _check_old_role_rests(session, old_role, services.pop(old_role, {}), deadline)
     exclusive = (*definition.addresses, *definition.mounts)
     if not exclusive:
         return []
     if os.geteuid() == 0 and (resource := mirrors.resource_of(definition)):
-        mirrors.check_name(role, resource.name, ties)
-        before = tie.definition()
+        mirrors.check_name(role, resource.name, services)
+        before = service.definition()
         if (before.fence, before.disk_layers) != (definition.fence, definition.disk_layers):
             mirrors.check_new_half(session, resource)
     own = _report_of(role, definition)._replace(account_ids=account_ids(definition))
-    warnings = list(check_members(own, ties, known))
-    if difference := describe_different_ids(role, {**ties.get(role, {}), session.node: own}):
+    warnings = list(check_members(own, services, known))
+    if difference := describe_different_ids(role, {**services.get(role, {}), session.node: own}):
         warnings.append(f"{difference}. To fix this, {SAME_IDS_HINT}")
     # A node that has left may only be rebooting.
     silent = {node.name for node in session.members()} - {session.node, *reports}
@@ -73,7 +73,7 @@ def check_no_race(
     reports = read_reports(session, fresh_s=None, deadline=deadline)
     reports.pop(session.node, None)
     try:
-        list(check_members(_report_of(role, definition), ties_by_role(reports), known))
+        list(check_members(_report_of(role, definition), managed_services_by_role(reports), known))
     except BadInput as error:
         raise Unfit(
             f"{definition.text} was added to {role}, but a conflicting service was added at the same "
@@ -93,11 +93,11 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
     return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
 
 
-def members_so_far(tie: ManagedService) -> set[str]:
+def members_so_far(service: ManagedService) -> set[str]:
     """Return the members of the tie's present line. Other nodes see them in this node's report."""
-    if not tie.command():
+    if not service.command():
         return set()
-    return {member.partition("/")[0] for member in tie.definition().members}
+    return {member.partition("/")[0] for member in service.definition().members}
 
 
 def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
@@ -138,12 +138,12 @@ def check_no_job(role: str, reports: Mapping[str, NodeReport], *, is_recorded_as
 
 
 def check_members(
-    own: WorkReport, ties: Mapping[str, Mapping[str, WorkReport]], known: Collection[str]
+    own: WorkReport, services: Mapping[str, Mapping[str, WorkReport]], known: Collection[str]
 ) -> Iterator[str]:
     """Raise BadInput if another role has a member of `own` that is not `known` here. Yields warnings."""
-    partners = ties.get(own.role, {})
+    partners = services.get(own.role, {})
     holdings = RoleResources.of([own, *partners.values()])
-    for role, works in ties.items():
+    for role, works in services.items():
         if role == own.role:
             continue
         theirs = RoleResources.of(works.values())

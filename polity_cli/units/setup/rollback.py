@@ -13,6 +13,7 @@ from polity_cli.system.log import logger
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand, services_with
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
@@ -21,14 +22,13 @@ from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.supervisor import line_change
 from polity_cli.units.supervisor.record import Mode
-from polity_cli.units.tie import ManagedService, SupervisorCommand, ties_with
 from polity_cli.wire.fence import Fence
 
 _STOP_S = 10.0
 """An added unit is killed after this time, because the supervisor only waits so long for a rollback."""
 
 
-def prepare(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> PendingChange | None:
+def prepare(service: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> PendingChange | None:
     """Return how to undo a new definition, or None if it puts no running service at risk. Raises Unfit."""
     if plan.way is ApplyMethod.ADOPT:
         if len(plan.running) == len(line.units) + len(line.values("ip")):
@@ -36,8 +36,8 @@ def prepare(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> 
         return PendingChange(line.command, [], list(plan.running), restarts=False, add_pid=os.getpid())
     if not plan.holds or plan.way is ApplyMethod.RENEW:
         return None
-    supervisor = state_of(tie)
-    earlier = pending_change.read(tie)
+    supervisor = state_of(service)
+    earlier = pending_change.read(service)
     if earlier is not None and supervisor.record.has_pending_change:
         if earlier.adopted:  # only the command that began an adoption may undo it
             return None
@@ -53,56 +53,60 @@ def prepare(tie: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> 
     return PendingChange(line.command, previous.command, list(plan.running), bool(plan.cause), os.getpid())
 
 
-def roll_back(tie: ManagedService, failure: str) -> None:
+def roll_back(service: ManagedService, failure: str) -> None:
     """Undo the pending change of a service, and record the result. Raises PolityError."""
     with layout.changing():
-        change = pending_change.read(tie)
-        if change is None or change.command != tie.command() or not state_of(tie).record.is_rolling_back:
+        change = pending_change.read(service)
+        if (
+            change is None
+            or change.command != service.command()
+            or not state_of(service).record.is_rolling_back
+        ):
             return  # another command has changed or removed the service meanwhile
         if change.adopted:  # a supervisor of 0.4.0 asks for this too
-            pending_change.delete(tie)
+            pending_change.delete(service)
         else:
-            restore(tie, change, failure)
+            restore(service, change, failure)
 
 
-def restore(tie: ManagedService, change: PendingChange, failure: str) -> None:
+def restore(service: ManagedService, change: PendingChange, failure: str) -> None:
     """Put the previous definition in force. The caller must hold `layout.changing`. Raises PolityError."""
     change = change._replace(failure=failure)
-    pending_change.write(tie, change._replace(rollback_error="the rollback was interrupted"))
+    pending_change.write(service, change._replace(rollback_error="the rollback was interrupted"))
     try:
-        _restore_definition(tie, change)
+        _restore_definition(service, change)
     except PolityError as error:
-        pending_change.write(tie, change._replace(rollback_error=str(error)))
+        pending_change.write(service, change._replace(rollback_error=str(error)))
         raise
-    pending_change.write(tie, change)
+    pending_change.write(service, change)
 
 
-def _restore_definition(tie: ManagedService, change: PendingChange) -> None:
-    failed = tie.definition()
+def _restore_definition(service: ManagedService, change: PendingChange) -> None:
+    failed = service.definition()
     line = change.previous_line
-    previous = line.definition(default_role=tie.stem)
-    _check_still_available(tie, line, previous)
+    previous = line.definition(default_role=service.stem)
+    _check_still_available(service, line, previous)
     if not change.restarts:
-        stop_added_units(tie, change)
-    files = layout.plan(tie, layout.wanted_files(tie, line.command))
-    install.add(tie, previous, files, ServicePlan(ApplyMethod.RELOAD, change.running, holds=True))
+        stop_added_units(service, change)
+    files = layout.plan(service, layout.wanted_files(service, line.command))
+    install.add(service, previous, files, ServicePlan(ApplyMethod.RELOAD, change.running, holds=True))
     if failed.fence == Fence.DISK and previous.fence != Fence.DISK:
         leave_disk_fence(line, previous)
 
 
-def _check_still_available(tie: ManagedService, line: SupervisorCommand, previous: Definition) -> None:
+def _check_still_available(service: ManagedService, line: SupervisorCommand, previous: Definition) -> None:
     """Raise PolityError if a resource or fence that the change gave up can no longer be taken back."""
-    failed = tie.definition()
-    for other in ties_with(*previous.members):
-        if other != tie:
+    failed = service.definition()
+    for other in services_with(*previous.members):
+        if other != service:
             raise Unfit(f"one of its previous resources now belongs to {other.definition().role}")
     if (previous.addresses, previous.fence) != (failed.addresses, failed.fence):
         with session_for(line) as session:
-            rivals.check(session, tie, previous, Deadline(QUERY_TIMEOUT_S))
+            rivals.check(session, service, previous, Deadline(QUERY_TIMEOUT_S))
             disk_fence.admit(session.node, failed, previous)
 
 
-def stop_added_units(tie: ManagedService, change: PendingChange) -> None:
+def stop_added_units(service: ManagedService, change: PendingChange) -> None:
     """Stop the units that the change added, except those that ran before it and still do."""
     units = []
     for unit, state in inspection.look(change.added_units).items():
@@ -110,8 +114,8 @@ def stop_added_units(tie: ManagedService, change: PendingChange) -> None:
             units.append(unit)
     if not units:
         return
-    added = Definition(tie.definition().role, tuple(units), stop_timeout_s=_STOP_S)
-    if left := stopping.end_members(Members(tie, added)):
+    added = Definition(service.definition().role, tuple(units), stop_timeout_s=_STOP_S)
+    if left := stopping.end_members(Members(service, added)):
         if added.mounts:
             raise Unfit(left)
         # A broken unit often has a broken stop command too, which is no reason to stop the healthy units.

@@ -7,15 +7,15 @@ from polity_cli.run.job import Bounds
 from polity_cli.system.systemd import State, seconds_in
 from polity_cli.units.definition import FAILED_STOP_S, Definition
 from polity_cli.units.fences.registry import fence_of
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.states import has_no_stop_timeout
-from polity_cli.units.tie import ManagedService
 
 _LONG_STOP_S = 120.0
 """A longer stop timeout deserves a warning. systemd's default is 90 s."""
 
 
 def stop_times(
-    tie: ManagedService, definition: Definition, bounds: Bounds, states: Mapping[str, State]
+    service: ManagedService, definition: Definition, bounds: Bounds, states: Mapping[str, State]
 ) -> list[str]:
     """Describe the time limits for a planned stop, a stop after a failure, and a stop without a quorum."""
     if not states:
@@ -27,7 +27,7 @@ def stop_times(
     return [
         planned,
         *_after_failure(definition, states),
-        f"without a quorum, {fence_of(tie, definition).stop_without_quorum(bounds)}",
+        f"without a quorum, {fence_of(service, definition).stop_without_quorum(bounds)}",
     ]
 
 

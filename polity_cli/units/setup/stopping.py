@@ -14,12 +14,12 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.fences.registry import fences_of
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.removal import BLOCKED_S, Removal
 from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_error, state_of
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.rules import request_rules
-from polity_cli.units.tie import ManagedService
 
 _RETURN_S = 30.0
 """Enough for a new supervisor to win its role and to mount the disks."""
@@ -30,53 +30,53 @@ def is_active(unit: str) -> bool:
     return not systemd.is_down(systemd.show([unit], ["ActiveState"])[0])
 
 
-def stop_supervisor(tie: ManagedService, cause: str) -> None:
+def stop_supervisor(service: ManagedService, cause: str) -> None:
     """Stop it with its members. Raises Pinned, Unfit.
 
     If a member stays, or a pin has come meanwhile, the supervisor starts again to answer for the work lock.
     """
-    members = Members(tie, tie.definition())
-    before = state_of(tie)
+    members = Members(service, service.definition())
+    before = state_of(service)
     before.check_unblocked()
     running = [unit for unit in members.definition.units if is_active(unit)]
-    control.note_stop_cause(tie, cause)
+    control.note_stop_cause(service, cause)
     if before.holds and before.takes_orders:
-        _step_down(tie, before)
-    stopping = run_in_thread("polity stop", partial(_stop_unit, tie))
+        _step_down(service, before)
+    stopping = run_in_thread("polity stop", partial(_stop_unit, service))
     Stop().wait(members.definition.patience_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
-        control.note_stop_cause(tie, f"{cause}; {reasons.WORK_KILLED}")
+        control.note_stop_cause(service, f"{cause}; {reasons.WORK_KILLED}")
         members.look()
         members.kill()
     stopping.result()
-    just_left = state_of(tie).left if before.is_active else ""  # an earlier block may be over
+    just_left = state_of(service).left if before.is_active else ""  # an earlier block may be over
     if left := just_left or end_members(members):
-        systemd.systemctl("start", "--", tie.supervisor)
+        systemd.systemctl("start", "--", service.supervisor)
         raise blocked_error(left)
-    for fence in fences_of(tie).values():  # a supervisor that was killed has left its fence armed
+    for fence in fences_of(service).values():  # a supervisor that was killed has left its fence armed
         fence.disarm()
     if before.is_active:
-        _give_way_to_pin(tie, before, running)
+        _give_way_to_pin(service, before, running)
 
 
-def _step_down(tie: ManagedService, supervisor: SupervisorState) -> None:
+def _step_down(service: ManagedService, supervisor: SupervisorState) -> None:
     """Let the supervisor decide between this stop and a pin of the same moment. Raises Pinned."""
     with suppress(TimeoutError):
-        if not control.order(tie, control.ControlCommand.STEP_DOWN, Deadline(request_rules.PATIENCE_S)):
+        if not control.order(service, control.ControlCommand.STEP_DOWN, Deadline(request_rules.PATIENCE_S)):
             return
     try:
         supervisor.check_unpinned()
     except Pinned:
-        control.note_stop_cause(tie, "")
+        control.note_stop_cause(service, "")
         raise
 
 
-def _give_way_to_pin(tie: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
+def _give_way_to_pin(service: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
     """Honour a pin that has come to a standby, or to a supervisor that is too old to step down."""
     try:
         supervisor.check_unpinned()
     except Pinned as error:
-        systemd.systemctl("start", "--", tie.supervisor)
+        systemd.systemctl("start", "--", service.supervisor)
         if not stopped:
             raise
         result = "was restarted" if _start_again(stopped) else "is down until you unpin it"
@@ -96,15 +96,17 @@ def _start_again(units: list[str]) -> bool:
     return False
 
 
-def await_earlier_stop(tie: ManagedService) -> None:
+def await_earlier_stop(service: ManagedService) -> None:
     """Wait for a stop of the supervisor, which outlasts the command that asked for it. Raises Unfit."""
-    if systemd.job_type(tie.supervisor) == "stop":
-        _stop_unit(tie)
+    if systemd.job_type(service.supervisor) == "stop":
+        _stop_unit(service)
 
 
-def _stop_unit(tie: ManagedService) -> None:
+def _stop_unit(service: ManagedService) -> None:
     # Members are bound to the supervisor, so the start of one would otherwise cancel this stop.
-    systemd.run("systemctl", "stop", "--job-mode=replace-irreversibly", "--", tie.supervisor, timeout_s=None)
+    systemd.run(
+        "systemctl", "stop", "--job-mode=replace-irreversibly", "--", service.supervisor, timeout_s=None
+    )
 
 
 def end_members(members: Members) -> str:
@@ -121,12 +123,12 @@ def end_members(members: Members) -> str:
                 removal.kill()
 
 
-def stop_unused_fences(tie: ManagedService) -> None:
+def stop_unused_fences(service: ManagedService) -> None:
     """Stop the units of fences whose files are deleted, and on which no tie relies. Raises Unfit."""
-    for name, fence in fences_of(tie).items():
+    for name, fence in fences_of(service).items():
         if any(other.definition().fence == name for other in ManagedService.all()):
             continue
-        if any(fences_of(other)[name].armed_timeout_s() for other in (tie, *ManagedService.all())):
+        if any(fences_of(other)[name].armed_timeout_s() for other in (service, *ManagedService.all())):
             continue
         for path in fence.shared_files():
             unit = os.path.basename(path)
@@ -134,14 +136,14 @@ def stop_unused_fences(tie: ManagedService) -> None:
                 systemd.systemctl("stop", "--", unit)
 
 
-def clear_runtime_files(tie: ManagedService) -> None:
+def clear_runtime_files(service: ManagedService) -> None:
     """Delete the permit and the notes of a supervisor that has ended, which a later tie would believe.
 
     systemd leaves the folder if the unit's file goes first, and knows nothing of the files beside it.
     """
-    if is_active(tie.supervisor):  # systemd is restarting it
+    if is_active(service.supervisor):  # systemd is restarting it
         return
-    shutil.rmtree(tie.runtime_folder, ignore_errors=True)
-    for path in glob(f"{escape(tie.runtime_folder)},*"):
+    shutil.rmtree(service.runtime_folder, ignore_errors=True)
+    for path in glob(f"{escape(service.runtime_folder)},*"):
         with suppress(FileNotFoundError):
             os.unlink(path)

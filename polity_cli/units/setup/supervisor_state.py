@@ -18,12 +18,12 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S
 from polity_cli.system.systemd import ActiveState, State, SubState, is_down
 from polity_cli.system.unit_files import read
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.states import time_of
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.view.progress import ProgressState, ServiceProgress, progress_of_report
 from polity_cli.wire.report import Phase, WorkReport
 
@@ -108,34 +108,34 @@ class SupervisorState(NamedTuple):
             raise pins.refusal(role, pin)
 
 
-def state_of(tie: ManagedService, limit_s: float = _START_S) -> SupervisorState:
+def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorState:
     """Ask a supervisor what it does, and wait for one that cannot say that yet. Raises Unfit."""
     patience = Deadline(limit_s)
-    while (state := look_at(tie)) is None:
+    while (state := look_at(service)) is None:
         if not patience.left_s():
             raise Unfit(
-                f"{tie.supervisor} is not responding",
-                hint=f"see `systemctl status {shell_word(tie.supervisor)}`, and run this command again",
+                f"{service.supervisor} is not responding",
+                hint=f"see `systemctl status {shell_word(service.supervisor)}`, and run this command again",
             )
         sleep(_POLL_S)
     return state
 
 
-def look_at(tie: ManagedService) -> SupervisorState | None:
+def look_at(service: ManagedService) -> SupervisorState | None:
     """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
-    (unit,) = systemd.show([tie.supervisor], _PROPERTIES)
-    line = _line_of(tie, unit)
+    (unit,) = systemd.show([service.supervisor], _PROPERTIES)
+    line = _line_of(service, unit)
     if is_down(unit) or unit["SubState"].startswith(SubState.AUTO_RESTART):
-        return SupervisorState(False, _record_after_end(tie, unit), line)
+        return SupervisorState(False, _record_after_end(service, unit), line)
     if unit["MainPID"] == "0":
         return None
-    takes_orders = control.takes_orders(tie)  # first, because a supervisor opens that socket last
+    takes_orders = control.takes_orders(service)  # first, because a supervisor opens that socket last
     try:
-        return SupervisorState(True, control.ask(tie), line, takes_orders=True)
+        return SupervisorState(True, control.ask(service), line, takes_orders=True)
     except FileNotFoundError:
         is_earlier = takes_orders or bool(unit["StatusText"])
     except ConnectionRefusedError:  # the program has just replaced itself, perhaps by an earlier release
-        is_earlier = takes_orders and control.takes_orders(tie)
+        is_earlier = takes_orders and control.takes_orders(service)
     except (OSError, ValueError):
         return None
     if is_earlier and (record := earlier_supervisors.record_in(unit["StatusText"], line.value("role"))):
@@ -143,23 +143,23 @@ def look_at(tie: ManagedService) -> SupervisorState | None:
     return None
 
 
-def _record_after_end(tie: ManagedService, unit: State) -> Record:
+def _record_after_end(service: ManagedService, unit: State) -> Record:
     if unit["ExecMainStatus"] != "0":
-        last = control.last_block(tie) or earlier_supervisors.record_in(unit["StatusText"], None)
+        last = control.last_block(service) or earlier_supervisors.record_in(unit["StatusText"], None)
         if last is not None and last.left:
             return last
     return Record(Mode.ENDED)
 
 
-def lines_in_force(ties: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
+def lines_in_force(services: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
     """Return the line of each supervisor, without waiting for any. Raises Unfit."""
-    units = systemd.show([tie.supervisor for tie in ties], ["MainPID"])
-    return {tie: _line_of(tie, unit) for tie, unit in zip(ties, units, strict=True)}
+    units = systemd.show([service.supervisor for service in services], ["MainPID"])
+    return {service: _line_of(service, unit) for service, unit in zip(services, units, strict=True)}
 
 
-def _line_of(tie: ManagedService, unit: State) -> SupervisorCommand:
+def _line_of(service: ManagedService, unit: State) -> SupervisorCommand:
     """Read the process's arguments. Its program is that of the file, because Python puts itself in front."""
-    written = SupervisorCommand.of(tie.command())
+    written = SupervisorCommand.of(service.command())
     running = SupervisorCommand.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
     return running._replace(program=written.program) if running.program else written
 

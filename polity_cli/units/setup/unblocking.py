@@ -17,26 +17,29 @@ from polity_cli.run import disk_pins, work_lock
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.units.guards import inspection
+from polity_cli.units.managed_service import ManagedService, service_of_role
 from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.tie import ManagedService, tie_of_role
 
 
 class BlockedWork(NamedTuple):
-    """The work may still be on `node`. The voters' `lock` says so, or the supervisor of this node's `tie`."""
+    """The work may still be on `node`.
+
+    The voters' `lock` says so, or the supervisor of this node's `service`.
+    """
 
     node: str | None
     lock: Tenure | None
-    tie: ManagedService | None
+    service: ManagedService | None
 
 
 def find(session: Session, role: str, deadline: Deadline) -> BlockedWork:
     """Return what blocks a role or a seat. Raises PolityError."""
     lock = work_lock.blocking(session, role, deadline)
     is_elsewhere = lock is not None and lock.holder != session.node
-    tie = None if is_elsewhere else _blocked_tie(split_seat(role)[0])
+    service = None if is_elsewhere else _blocked_service(split_seat(role)[0])
     if lock is not None:
-        return BlockedWork(lock.holder, lock, tie)
-    return BlockedWork(session.node if tie else None, None, tie)
+        return BlockedWork(lock.holder, lock, service)
+    return BlockedWork(session.node if service else None, None, service)
 
 
 def check_other_seats(session: Session, role: str, deadline: Deadline) -> None:
@@ -50,10 +53,10 @@ def check_other_seats(session: Session, role: str, deadline: Deadline) -> None:
             )
 
 
-def _blocked_tie(role: str) -> ManagedService | None:
+def _blocked_service(role: str) -> ManagedService | None:
     """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
-    tie = tie_of_role(role) if systemd.is_running() else None
-    return tie if tie and state_of(tie).left else None
+    service = service_of_role(role) if systemd.is_running() else None
+    return service if service and state_of(service).left else None
 
 
 def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
@@ -84,10 +87,10 @@ def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadli
 def lift(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
     """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
     is_done = _free_lock(session, role, block, deadline)
-    if block.tie is None or block.node != session.node:
+    if block.service is None or block.node != session.node:
         return is_done
     inspection.check_systemd(as_root=not is_done)
     with suppress(OSError):  # the supervisor has just ended
-        files.replace(block.tie.unblock_file, b"", 0o644)
+        files.replace(block.service.unblock_file, b"", 0o644)
         return True
     return is_done

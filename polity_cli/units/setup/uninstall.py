@@ -22,36 +22,36 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import FileChanges, apply, command_line, read, words_of
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.units.members.members import Members
 from polity_cli.units.setup import reloading, stopping
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import blocked_error, session_for, state_of
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.control import ControlCommand
-from polity_cli.units.tie import ManagedService, SupervisorCommand, unit_named
 
 
 class Target(NamedTuple):
     """A tie, which may be partly removed. Its `line` is empty if no file has that any more."""
 
-    tie: ManagedService
+    service: ManagedService
     line: SupervisorCommand
 
     @staticmethod
-    def of(tie: ManagedService) -> "Target":
-        return Target(tie, SupervisorCommand.of(tie.command() or words_of(read(tie.tombstone))))
+    def of(service: ManagedService) -> "Target":
+        return Target(service, SupervisorCommand.of(service.command() or words_of(read(service.tombstone))))
 
     @property
     def definition(self) -> Definition:
         if not self.line.program:
-            return self.tie.definition()
-        return self.line.definition(default_role=self.tie.stem)
+            return self.service.definition()
+        return self.line.definition(default_role=self.service.stem)
 
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     """Return the tie of a role or a present member, and the name as systemd spells it. Raises PolityError."""
-    ties = dict.fromkeys([*ManagedService.all(), *ManagedService.half_removed()])
-    targets = [Target.of(tie) for tie in ties]
+    services = dict.fromkeys([*ManagedService.all(), *ManagedService.half_removed()])
+    targets = [Target.of(service) for service in services]
     target = _meant_by(name, targets)
     if target is None:
         name = unit_named(name)
@@ -59,7 +59,11 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     if target is None:
         (name,) = inspection.find([name])  # it may be an alias
         target = _meant_by(name, targets)
-    if target is None and ManagedService.of(name) not in ties and layout.drop_ins_of(ManagedService.of(name)):
+    if (
+        target is None
+        and ManagedService.of(name) not in services
+        and layout.drop_ins_of(ManagedService.of(name))
+    ):
         target = Target.of(ManagedService.of(name))
     return target, name
 
@@ -84,8 +88,8 @@ def _meant_by(name: str, targets: list[Target]) -> Target | None:
 
 def check_can_let_go(target: Target) -> None:
     """Raise PolityError unless the members run, and can be left running."""
-    supervisor = state_of(target.tie)
-    if not supervisor.is_active and runs_unguarded(target.tie, target.definition):
+    supervisor = state_of(target.service)
+    if not supervisor.is_active and runs_unguarded(target.service, target.definition):
         return
     if not (supervisor.holds or supervisor.has_let_go):
         raise Unfit(
@@ -95,7 +99,8 @@ def check_can_let_go(target: Target) -> None:
         )
     if not supervisor.takes_orders:
         raise Unfit(
-            f"{target.tie.supervisor} is running an older version, which cannot exit without stopping the "
+            f"{target.service.supervisor} is running an older version, "
+            "which cannot exit without stopping the "
             "service",
             hint="when you can afford downtime, run this command without --keep-running",
         )
@@ -121,54 +126,56 @@ def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
 
 def remove(target: Target, *, keeps_running: bool) -> None:
     """Stop the members or leave them running, and untie them. The tombstone stays. Raises PolityError."""
-    tie = target.tie
-    has_file = os.path.exists(tie.supervisor_file)
+    service = target.service
+    has_file = os.path.exists(service.supervisor_file)
     if keeps_running:
-        let_go(tie)
+        let_go(service)
     elif has_file:
-        stopping.stop_supervisor(tie, reasons.REMOVED)
+        stopping.stop_supervisor(service, reasons.REMOVED)
     if has_file:
-        apply(FileChanges({tie.tombstone: command_line(tie.command())}, []))
-    _delete(tie)
-    if not (keeps_running or has_file) and (left := stopping.end_members(Members(tie, target.definition))):
+        apply(FileChanges({service.tombstone: command_line(service.command())}, []))
+    _delete(service)
+    if not (keeps_running or has_file) and (
+        left := stopping.end_members(Members(service, target.definition))
+    ):
         raise blocked_error(left)
 
 
-def let_go(tie: ManagedService) -> None:
+def let_go(service: ManagedService) -> None:
     """Have the supervisor release its role, and leave the service running. Raises PolityError."""
-    if not state_of(tie).is_active and not layout.drop_ins_of(tie):
+    if not state_of(service).is_active and not layout.drop_ins_of(service):
         return
     try:
-        error = control.order(tie, ControlCommand.LET_GO, Deadline(reloading.LIMIT_S))
+        error = control.order(service, ControlCommand.LET_GO, Deadline(reloading.LIMIT_S))
     except TimeoutError:
         error = "it is not responding"
-    supervisor = state_of(tie)
+    supervisor = state_of(service)
     if error or not supervisor.has_let_go:
         supervisor.check_unpinned()
         raise Unfit(
-            f"{tie.supervisor} could not leave its units running: {error or 'they have just stopped'}",
+            f"{service.supervisor} could not leave its units running: {error or 'they have just stopped'}",
             hint="see `polity status`, and run this command again",
         )
 
 
-def _delete(tie: ManagedService) -> None:
-    if os.path.exists(tie.supervisor_file):
-        systemd.systemctl("disable", "--no-reload", "--", tie.supervisor)
-    untie(tie, layout.plan(tie, {}))
+def _delete(service: ManagedService) -> None:
+    if os.path.exists(service.supervisor_file):
+        systemd.systemctl("disable", "--no-reload", "--", service.supervisor)
+    remove_service(service, layout.plan(service, {}))
 
 
-def untie(tie: ManagedService, changes: FileChanges) -> None:
+def remove_service(service: ManagedService, changes: FileChanges) -> None:
     """Delete the files before the supervisor's end, which then takes no member along. Raises Unfit."""
     apply(changes)
     systemd.systemctl("daemon-reload")
-    if stopping.is_active(tie.supervisor):  # it has let go, or a start of a member has started it too
-        systemd.systemctl("stop", "--", tie.supervisor)
-        if left := state_of(tie).left:
+    if stopping.is_active(service.supervisor):  # it has let go, or a start of a member has started it too
+        systemd.systemctl("stop", "--", service.supervisor)
+        if left := state_of(service).left:
             raise blocked_error(left)
     with suppress(Unfit):  # systemd has forgotten the unit, unless it had failed
-        systemd.systemctl("reset-failed", "--", tie.supervisor)
-    stopping.clear_runtime_files(tie)
-    stopping.stop_unused_fences(tie)
+        systemd.systemctl("reset-failed", "--", service.supervisor)
+    stopping.clear_runtime_files(service)
+    stopping.stop_unused_fences(service)
 
 
 def free_locks(target: Target) -> bool:
@@ -188,21 +195,21 @@ def free_locks(target: Target) -> bool:
     return True
 
 
-def delete_tombstone(tie: ManagedService) -> None:
+def delete_tombstone(service: ManagedService) -> None:
     """Raises Unfit."""
-    if os.path.exists(tie.tombstone):
-        apply(FileChanges({}, [tie.tombstone]))
+    if os.path.exists(service.tombstone):
+        apply(FileChanges({}, [service.tombstone]))
 
 
-def settle(tie: ManagedService, definition: Definition) -> None:
+def settle(service: ManagedService, definition: Definition) -> None:
     """Clear what an interrupted removal has left in the way of this new line. Raises Unfit."""
-    if tie in ManagedService.all():
-        stopping.await_earlier_stop(tie)
-        if state_of(tie).has_let_go:
-            remove(Target.of(tie), keeps_running=True)
+    if service in ManagedService.all():
+        stopping.await_earlier_stop(service)
+        if state_of(service).has_let_go:
+            remove(Target.of(service), keeps_running=True)
     for other in ManagedService.half_removed():
         earlier = Target.of(other).definition
-        if other == tie or earlier.role == definition.role or earlier.has_any_of(*definition.members):
+        if other == service or earlier.role == definition.role or earlier.has_any_of(*definition.members):
             if other not in ManagedService.all():
                 _delete(other)
             delete_tombstone(other)

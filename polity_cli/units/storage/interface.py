@@ -8,7 +8,7 @@ from typing import NamedTuple
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.system.stop import Stop
-from polity_cli.wire.ties import ServiceProblem
+from polity_cli.wire.managed_services import ServiceProblem
 
 
 class Access(NamedTuple):

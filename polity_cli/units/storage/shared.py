@@ -11,13 +11,13 @@ from polity_cli.errors import BadInput, PolityError, StillWorking, Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.mounts import is_of_the_system, point_of
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.storage.reservations import Key, ReservationTaken
 from polity_cli.units.storage.scsi import ScsiDisk
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _SEARCH_S = 60.0
 """Between two searches for the disks while all is well. A volume group may grow."""
@@ -197,7 +197,7 @@ class SharedDisks(Storage):
 def _roles_by_disk(*, but: str) -> dict[str, str]:
     """Return the other roles of this node, by the kernel's names of their disks."""
     roles = {}
-    for other in (tie.definition() for tie in ManagedService.all()):
+    for other in (service.definition() for service in ManagedService.all()):
         if other.role != but:
             with suppress(Unfit):
                 for name in devices.disks_below(other, devices.sources_of(other)):

@@ -23,9 +23,9 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State, is_down
 from polity_cli.system.unit_files import FileChanges, apply
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import AdoptionFacts, LeaseFacts
-from polity_cli.units.tie import ManagedService
 
 LIMIT_S = 30.0
 """Allows for two elections with slow hook voters. Until then the resources keep running without a lease."""
@@ -106,25 +106,25 @@ def gap_in(states: Mapping[str, State]) -> str:
     return ""
 
 
-def request(tie: ManagedService) -> None:
+def request(service: ManagedService) -> None:
     """Ask the next supervisor to adopt the resources, even if this process exits first. Raises Unfit."""
-    apply(FileChanges({_request_file(tie): ""}, []))
+    apply(FileChanges({_request_file(service): ""}, []))
 
 
-def take_request(tie: ManagedService) -> bool:
+def take_request(service: ManagedService) -> bool:
     """Consume the adoption request, and return whether there was one."""
     with suppress(FileNotFoundError):
-        os.unlink(_request_file(tie))
+        os.unlink(_request_file(service))
         return True
     return False
 
 
-def _request_file(tie: ManagedService) -> str:
+def _request_file(service: ManagedService) -> str:
     """Return a path outside the runtime directory, which systemd deletes when the supervisor exits.
 
     Unit names cannot contain a comma, so the path cannot collide with another service's directory.
     """
-    return f"{tie.runtime_folder},adopt"
+    return f"{service.runtime_folder},adopt"
 
 
 def _soon() -> Deadline:

@@ -24,13 +24,13 @@ from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units import pending_change
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor import line_change, replacement
 from polity_cli.units.supervisor.inheritance import HandoverState
 from polity_cli.units.supervisor.orders import OrderInbox, Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 
 _ORDERS = "control"
 _RECORD = "record"
@@ -53,10 +53,10 @@ class Control:
     """The supervisor's end of the sockets. `line` is its running definition. The simulation replaces this."""
 
     def __init__(
-        self, tie: ManagedService, line: SupervisorCommand, notify_socket: str, inherited: Package | None
+        self, service: ManagedService, line: SupervisorCommand, notify_socket: str, inherited: Package | None
     ) -> None:
         self.orders = OrderInbox()
-        self._tie = tie
+        self._service = service
         self._line = line
         self._notify_socket = notify_socket
         self._inherited = inherited
@@ -66,14 +66,14 @@ class Control:
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
         """Start accepting requests. Reads of the record block until the first `publish`. Raises OSError."""
-        start_thread("polity record", self._serve_record, _listen(self._tie, _RECORD, 0o666))
-        start_thread("polity control", self._serve, _listen(self._tie, _ORDERS, 0o600), on_reload_error)
+        start_thread("polity record", self._serve_record, _listen(self._service, _RECORD, 0o666))
+        start_thread("polity control", self._serve, _listen(self._service, _ORDERS, 0o600), on_reload_error)
 
     def publish(self, record: Record) -> None:
         """Serve this record from now on. This never blocks on a client or a disk."""
         is_news = self._record is None or record.left != self._record.left
         if is_news and record.mode is not Mode.ENDED:
-            _note_block(self._tie, record)
+            _note_block(self._service, record)
         self._record = record
         self._has_record.set()
 
@@ -87,8 +87,8 @@ class Control:
 
     def stop_cause(self) -> str:
         """Return why the service or supervisor was stopped. This queries systemd, so it may be slow."""
-        if noted := read(_cause_file(self._tie)):
-            note_stop_cause(self._tie, "")  # use it once, in case the command was killed
+        if noted := read(_cause_file(self._service)):
+            note_stop_cause(self._service, "")  # use it once, in case the command was killed
             return noted
         return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_PERSON
 
@@ -103,24 +103,31 @@ class Control:
 
     def own_change(self) -> PendingChange | None:
         """Return the pending change that led to this supervisor's definition, if there is one."""
-        change = pending_change.read(self._tie)
+        change = pending_change.read(self._service)
         if change is None or change.failure or not change.leads_to(self._line):
             return None
         return change
 
     def is_add_waiting(self) -> bool:
         """Return whether the `polity service add` of the pending change is still running."""
-        return pending_change.is_add_waiting(self._tie)
+        return pending_change.is_add_waiting(self._service)
 
     def keep_change(self) -> None:
         """Make the pending change final, unless a later one has taken its place."""
         if self.own_change() is not None:
-            pending_change.delete(self._tie)
+            pending_change.delete(self._service)
 
     def roll_back(self, failure: str) -> None:
         """Run the rollback, and wait for it. If it succeeds, it replaces this program."""
-        program = SupervisorCommand.of(self._tie.command()).program or self._line.program
-        command = [*program, "service", "roll-back", "--", self._tie.supervisor, failure.replace("\0", "")]
+        program = SupervisorCommand.of(self._service.command()).program or self._line.program
+        command = [
+            *program,
+            "service",
+            "roll-back",
+            "--",
+            self._service.supervisor,
+            failure.replace("\0", ""),
+        ]
         try:
             subprocess.run(command, stdin=subprocess.DEVNULL)
         except OSError as error:
@@ -153,10 +160,10 @@ class Control:
 
     def _reload(self) -> str:
         """Have the supervisor execute the command in its unit's file. Returns only with an error."""
-        command = self._tie.command()
+        command = self._service.command()
         line = SupervisorCommand.of(command)
         if not line.program:
-            return f"{self._tie.supervisor_file} has no command"
+            return f"{self._service.supervisor_file} has no command"
         if cause := line_change.new_identity(self._line, line):
             return f"{cause}, which needs a new supervisor"
         try:
@@ -174,7 +181,7 @@ class Control:
         return self.orders.submit(order)
 
     def _restart_cause(self, line: SupervisorCommand) -> str:
-        change = pending_change.read(self._tie)
+        change = pending_change.read(self._service)
         is_rolling_back = self._record is not None and self._record.is_rolling_back
         if is_rolling_back and change is not None and change.failure and line == change.previous_line:
             # Without a restart, the rollback has already stopped the units that leave the group.
@@ -182,49 +189,49 @@ class Control:
         return line_change.restart_cause(self._line, line)
 
 
-def note_stop_cause(tie: ManagedService, cause: str) -> None:
+def note_stop_cause(service: ManagedService, cause: str) -> None:
     """Tell the supervisor why it is about to be stopped, for the role's log."""
     with suppress(OSError):  # the supervisor is not running
-        files.replace(_cause_file(tie), cause.encode(), 0o644)
+        files.replace(_cause_file(service), cause.encode(), 0o644)
 
 
-def _cause_file(tie: ManagedService) -> str:
-    return f"{tie.runtime_folder}/stop-cause"
+def _cause_file(service: ManagedService) -> str:
+    return f"{service.runtime_folder}/stop-cause"
 
 
-def _note_block(tie: ManagedService, record: Record) -> None:
+def _note_block(service: ManagedService, record: Record) -> None:
     """Save the record of a blocked stop so that it survives this process, or delete it once unblocked."""
     with suppress(OSError):
         if record.left:
-            files.replace(_block_file(tie), record.encode(), 0o644)
+            files.replace(_block_file(service), record.encode(), 0o644)
         else:
-            os.unlink(_block_file(tie))
+            os.unlink(_block_file(service))
 
 
-def last_block(tie: ManagedService) -> Record | None:
+def last_block(service: ManagedService) -> Record | None:
     """Return the record of a supervisor that was blocked when it ended."""
-    text = read(_block_file(tie))
+    text = read(_block_file(service))
     return Record.decode(text.encode()) if text else None
 
 
-def _block_file(tie: ManagedService) -> str:
+def _block_file(service: ManagedService) -> str:
     """Return a path outside the runtime directory, which systemd deletes when the supervisor exits.
 
     Unit names cannot contain a comma, so the path cannot collide with another service's directory.
     """
-    return f"{tie.runtime_folder},blocked"
+    return f"{service.runtime_folder},blocked"
 
 
-def ask(tie: ManagedService) -> Record:
+def ask(service: ManagedService) -> Record:
     """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
-    with _connection(tie, _RECORD, _ANSWER_S) as line:
+    with _connection(service, _RECORD, _ANSWER_S) as line:
         return Record.decode(line.recv(_LONGEST_RECORD))
 
 
-def takes_orders(tie: ManagedService) -> bool:
+def takes_orders(service: ManagedService) -> bool:
     """Return whether a supervisor accepts requests. The socket file alone may be left from an old process."""
     try:
-        with _connection(tie, _ORDERS, _ANSWER_S):
+        with _connection(service, _ORDERS, _ANSWER_S):
             return True
     except (BlockingIOError, PermissionError):  # its queue is full, or only root could find out
         return True
@@ -232,11 +239,11 @@ def takes_orders(tie: ManagedService) -> bool:
         return False
 
 
-def order(tie: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
+def order(service: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
     """Send a request, and return its error or "". After a TimeoutError the request remains pending."""
     while left_s := deadline.left_s():
         try:
-            with _connection(tie, _ORDERS, left_s) as line:
+            with _connection(service, _ORDERS, left_s) as line:
                 line.send(verb.encode())
                 answer = line.recv(_LONGEST_MESSAGE).decode(errors="replace")
         except (ConnectionError, BlockingIOError):
@@ -248,9 +255,9 @@ def order(tie: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:
     raise TimeoutError
 
 
-def _listen(tie: ManagedService, name: str, mode: int) -> socket.socket:
+def _listen(service: ManagedService, name: str, mode: int) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with _socket_path(tie, name) as path:
+    with _socket_path(service, name) as path:
         listener.bind(f"{path}.new")
         os.chmod(f"{path}.new", mode)
         listener.listen()
@@ -259,17 +266,17 @@ def _listen(tie: ManagedService, name: str, mode: int) -> socket.socket:
 
 
 @contextmanager
-def _connection(tie: ManagedService, name: str, limit_s: float) -> Iterator[socket.socket]:
-    with _socket_path(tie, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
+def _connection(service: ManagedService, name: str, limit_s: float) -> Iterator[socket.socket]:
+    with _socket_path(service, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
         line.settimeout(limit_s)
         line.connect(path)
         yield line
 
 
 @contextmanager
-def _socket_path(tie: ManagedService, name: str) -> Iterator[str]:
+def _socket_path(service: ManagedService, name: str) -> Iterator[str]:
     """Yield a short path, because the name of a unit may not fit into the address of a socket."""
-    folder = os.open(tie.runtime_folder, os.O_PATH)
+    folder = os.open(service.runtime_folder, os.O_PATH)
     try:
         yield f"/proc/self/fd/{folder}/{name}"
     finally:

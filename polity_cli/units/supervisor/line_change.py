@@ -1,6 +1,6 @@
 """Determines whether a changed definition requires a service restart or a new supervisor on the holder."""
 
-from polity_cli.units.tie import SupervisorCommand
+from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.wire.fence import Fence
 
 _IDENTITY = ("role", "namespace", "state-dir")

@@ -19,31 +19,31 @@ from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.guards.upkeep import ServiceInspector
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.group import Group
 from polity_cli.units.supervisor import adoption, replacement
 from polity_cli.units.supervisor.control import Control
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.supervisor import Supervisor
-from polity_cli.units.tie import ManagedService, SupervisorCommand
 from polity_cli.wire.report import described
 
 
 def supervise(job: Job, definition: Definition, load_settings: Callable[[], Settings]) -> None:
     """Run the supervisor until it receives a stop signal. Raises PolityError."""
-    tie = _own_tie()
+    service = _own_service()
     if replacement.TRIAL_VARIABLE in os.environ:
         load_settings()
         print(replacement.FORMAT, flush=True)
         return
-    adopts = adoption.take_request(tie)
+    adopts = adoption.take_request(service)
     notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # child processes must not inherit it
     if not notify_socket:
         raise _not_by_systemd()
     ending = StopSignal()
     package = replacement.receive()
     if package is not None:
-        start_thread("polity missed stop", _notice_missed_stop, tie, ending)
+        start_thread("polity missed stop", _notice_missed_stop, service, ending)
     kept = {Address(text).ip for text in definition.addresses}  # ignore the prefix length
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
@@ -52,15 +52,15 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
         waker = Waker()
-        control = Control(tie, line, notify_socket, package)
+        control = Control(service, line, notify_socket, package)
         node = NodeParts(
             job=job,
             definition=definition,
             client=client,
             load_settings=load_settings,
-            group=Group(tie, definition, waker.wake),
-            upkeep=ServiceInspector(tie, definition),
-            fences=fences_of(tie),
+            group=Group(service, definition, waker.wake),
+            upkeep=ServiceInspector(service, definition),
+            fences=fences_of(service),
             control=control,
             waker=waker,
             notify=partial(systemd.notify, notify_socket),
@@ -80,10 +80,10 @@ def _notice_missed_stop(service: ManagedService, ending: StopSignal) -> None:
             ending.set()
 
 
-def _own_tie() -> ManagedService:
-    for tie in ManagedService.all():
-        if tie.runtime_folder == os.environ.get("RUNTIME_DIRECTORY"):
-            return tie
+def _own_service() -> ManagedService:
+    for service in ManagedService.all():
+        if service.runtime_folder == os.environ.get("RUNTIME_DIRECTORY"):
+            return service
     raise _not_by_systemd()
 
 

@@ -23,8 +23,8 @@ from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, SupervisorStatus
 from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.version import __version__
+from polity_cli.wire.managed_services import Findings
 from polity_cli.wire.report import Phase
-from polity_cli.wire.ties import Findings
 
 _AT_WORK = (Mode.RUNNING, Mode.PINNED)
 

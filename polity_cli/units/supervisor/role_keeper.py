@@ -24,7 +24,7 @@ from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import OwnRoleFacts
 from polity_cli.units.supervisor.stop_limit import StopLimit
-from polity_cli.units.supervisor.tie_run import ServiceRun
+from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
 _REASON = "its work is pinned here"
 

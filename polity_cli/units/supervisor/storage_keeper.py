@@ -23,7 +23,7 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem
 from polity_cli.wire.fence import Fence
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _HINT = "check the storage, and this node's connection to it"
 _HANGS = ServiceProblem(Effect.DOUBTFUL, "the storage is not responding", _HINT)

@@ -37,7 +37,7 @@ from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem, Facts
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 from polity_cli.units.supervisor.succession import SupervisorReplacement
-from polity_cli.units.supervisor.tie_run import ServiceRun
+from polity_cli.units.supervisor.supervisor_run import ServiceRun
 from polity_cli.units.supervisor.timers import TimerSetter
 from polity_cli.wire.report import Phase, ShutdownNotice
 

@@ -35,7 +35,7 @@ def may_end_halfway(result: Result) -> bool:
 def may_stop(action: Action, before: View, node: str, member: str) -> bool:
     """Whether this action may end a member that runs on a node."""
     machine = before.machines[node]
-    role = next((role for role in machine.ties if member in machine.members(role)), None)
+    role = next((role for role in machine.services if member in machine.members(role)), None)
     is_here = action.node == node
     is_named = action.role == role
     can_move = role is not None and not before.is_pinned(role, node)
@@ -89,7 +89,7 @@ def _stopped_by_add(action: Action, before: View) -> set[str]:
     """See "Changing a service" in docs/guides/services.md."""
     machine = before.machines[action.node]
     new = action.line
-    old = machine.ties.get(action.role)
+    old = machine.services.get(action.role)
     if action.target:
         return machine.members(action.target)
     if old is None:

@@ -77,7 +77,7 @@ class DataProcedures:
 
     def full_disk(self) -> Iterator[Action]:
         """Fill the shared disk. With a health check, polity has to kill the server, which refuses to stop."""
-        line = self._see().machines[self._node].ties["db"]
+        line = self._see().machines[self._node].services["db"]
         if MOUNT not in line.units:
             return
         script = f"! cat /dev/zero >{SHARED_DISK}/ballast"
@@ -92,7 +92,7 @@ class DataProcedures:
         return [
             polity("service reload", node, "db", role="db"),
             polity("upgrade", node),
-            service_add(view, node, "db", view.machines[node].ties["db"], "--timeout=3"),
+            service_add(view, node, "db", view.machines[node].services["db"], "--timeout=3"),
             self._command("resume"),
             self._command("clear"),
             Action("daemon-reload", node, ("systemctl", "daemon-reload")),

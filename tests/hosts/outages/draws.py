@@ -93,7 +93,7 @@ def _may_overlap(first: Action, second: Action) -> bool:
 
 
 def service_add(view: View, node: str, role: str, line: Line, *options: str) -> Action:
-    old = view.machines[node].ties.get(role, Line())
+    old = view.machines[node].services.get(role, Line())
     drops = [f"--drop={unit}" for unit in old.units if unit not in line.units]
     interval = ["--health-interval=2"] if line.values("--health-cmd") else []
     words = [f"--role={role}", *sorted(line.options), *interval, *drops, *options, "--", *line.units]
@@ -192,7 +192,7 @@ class Draw:
             self._voters: 3,
             self._voters_add: 0.5 if len(view.voters) == len(NODES) else 20,
             self._systemctl: 7,
-            self._start_untied: 8,
+            self._start_unmanaged: 8,
             self._start_dependent: 2,
             self._crash: 2,
             self._hang: 2,
@@ -246,19 +246,19 @@ class Draw:
 
     def _add(self, node: str, role: str, line: Line) -> Action:
         for other, machine in self._view.machines.items():
-            of_other_roles = machine.tied - machine.members(role)
+            of_other_roles = machine.managed - machine.members(role)
             if line.members & of_other_roles or (other != node and line.members & machine.loose):
                 raise Impossible
         is_in_vain = self._is_stuck(role) or node in self._view.marked("drained")
         is_in_vain |= self._view.row(role).get("is_stopped", False)
         return service_add(self._view, node, role, line, self._timeout(node, is_in_vain=is_in_vain))
 
-    def _tie(self) -> tuple[str, str, Line]:
+    def _service(self) -> tuple[str, str, Line]:
         view = self._view
         role = self._role()
         nodes = [node for node in view.having(role) if node in view.on]
         node = self._one(nodes, view.working(role) if self._chance(0.5) else ())
-        return node, role, view.machines[node].ties[role]
+        return node, role, view.machines[node].services[role]
 
     def _add_new(self) -> Action:
         role = self._one(role for role in ROLES if not self._view.having(role))
@@ -267,12 +267,12 @@ class Draw:
         return self._add(self._node(running), role, line)
 
     def _add_same(self) -> Action:
-        _, role, line = self._tie()
-        behind = [node for node, machine in self._view.machines.items() if machine.ties.get(role) != line]
+        _, role, line = self._service()
+        behind = [node for node, machine in self._view.machines.items() if machine.services.get(role) != line]
         return self._add(self._node(behind), role, line)
 
     def _add_changed(self) -> Action:
-        node, role, line = self._tie()
+        node, role, line = self._service()
         if role == POOL and self._chance(0.6):
             return self._add(node, role, line.having("--max", *([] if line.values("--max") else [2])))
         count = 0 if role == POOL else self._rng.choice([1, 1, 2, 0 if line.units else 1])
@@ -289,7 +289,7 @@ class Draw:
         return self._add(node, role, self._one(new for new in changes if new != line))
 
     def _add_failing_check(self) -> Action:
-        node, role, line = self._tie()
+        node, role, line = self._service()
         view = self._view
         if not (view.has_quorum and view.holder(role) == node and view.machines[node].runs(role)):
             raise Impossible
@@ -301,8 +301,8 @@ class Draw:
         """Names a role or a unit. The unit `cache` may be in the role `web`."""
         node = self._node()
         name = self._role()
-        ties = self._view.machines[node].ties
-        role = next((role for role, line in ties.items() if f"{name}.service" in line.units), name)
+        services = self._view.machines[node].services
+        role = next((role for role, line in services.items() if f"{name}.service" in line.units), name)
         return polity("service remove", node, name, role=role)
 
     def _keep_running(self) -> Action:
@@ -315,7 +315,7 @@ class Draw:
         return polity("service remove", node, role, *option, role=role)
 
     def _reload(self) -> Action:
-        node, role, _ = self._tie()
+        node, role, _ = self._service()
         if self._chance(0.2):
             return polity("service reload", node)
         return polity("service reload", node, role, role=role)
@@ -471,17 +471,17 @@ class Draw:
     # systemd, and faults
 
     def _systemctl(self) -> Action:
-        node, role, line = self._tie()
+        node, role, line = self._service()
         unit = self._one(line.units, SERVICES)
         verb = self._one(["start", "start", "stop", "restart", "daemon-reload"])
         if verb == "daemon-reload":
             return Action(verb, node, ("systemctl", verb))
         return Action(verb, node, ("systemctl", verb, unit), role, unit)
 
-    def _start_untied(self) -> Action:
+    def _start_unmanaged(self) -> Action:
         """Starts work that a later `add` adopts."""
         machines = self._view.machines.values()
-        used = {member for machine in machines for member in (*machine.tied, *machine.running)}
+        used = {member for machine in machines for member in (*machine.managed, *machine.running)}
         units = self._one(lines[0] for lines in UNITS.values() if lines[0] and used.isdisjoint(lines[0]))
         return Action("start untied", self._node(), ("systemctl", "start", *units), target=units[-1])
 
@@ -518,7 +518,7 @@ class Draw:
         return Action("shut down site", NODES[0], target=" ".join(map(str, delays_s)))
 
     def _kill_polity(self) -> Action:
-        node, role, _ = self._tie()
+        node, role, _ = self._service()
         if self._chance(0.3):
             return shell("kill agent", node, _KILL_AND_AWAIT.format(unit="polity"))
         return kill_supervisor(node, role)

@@ -17,7 +17,7 @@ class FailingChanges:
         self._see = see
         self._role = rng.choice(changeable_roles(see()))
         self._node = see().holder(self._role)
-        self._line = see().machines[self._node].ties[self._role]
+        self._line = see().machines[self._node].services[self._role]
 
     def change(self) -> Iterator[Action]:
         """Append the unit, and then return to the definition that works."""
@@ -40,7 +40,7 @@ class FailingChanges:
         yield polity("service remove", self._node, role, "--keep-running", role=role)
         yield from self.change()
         standby = self._rng.choice(others)
-        if self._see().having(role) and not self._line.members & self._see().machines[standby].tied:
+        if self._see().having(role) and not self._line.members & self._see().machines[standby].managed:
             yield self._add(standby, self._line)
 
     def _add(self, node: str, line: Line, timeout_s: float = TIMEOUT_S) -> Action:
@@ -49,7 +49,7 @@ class FailingChanges:
 
 def changeable_roles(view: View) -> list[str]:
     """Return the roles that are running normally, while no unit is broken."""
-    if not view.can_spare_a_voter or any(it.broken or EXTRA in it.tied for it in view.machines.values()):
+    if not view.can_spare_a_voter or any(it.broken or EXTRA in it.managed for it in view.machines.values()):
         return []
     roles = []
     for role in ("web", "db"):

@@ -70,6 +70,6 @@ def _undo_stops(view: View) -> Iterator[Action]:
     """After `systemctl stop` a node stays out. Beside another standby, status has no hint for that."""
     for role in filter(view.standbys, ROLES):
         for node in view.having(role):
-            units = view.machines[node].ties[role].units
+            units = view.machines[node].services[role].units
             if units and node not in (*view.holders(role), *view.standbys(role)):
                 yield Action("start", node, ("systemctl", "start", units[-1]), role, units[-1])

@@ -65,7 +65,7 @@ def planned_stops(results: list[Result], before: View, after: View) -> Iterator[
     if not all(is_planned(result.action, before) for result in results):
         return
     for node, machine in before.machines.items():
-        for role in machine.ties:
+        for role in machine.services:
             if before.may_fail(role):
                 continue
             for unit in machine.work(role).intersection(_SAVING_SERVERS):
@@ -85,23 +85,23 @@ def _lost_work(effective: list[Result], before: View, after: View) -> Iterator[s
         before, [result.action.role for result in effective if result.action.verb == "unpin"]
     )
     for node, machine in before.machines.items():
-        failing = [role for role in machine.ties if before.may_fail(role) and not machine.runs(role)]
+        failing = [role for role in machine.services if before.may_fail(role) and not machine.runs(role)]
         for member, _ in machine.running.items() - after.machines[node].running.items():
             if any(member in machine.members(role) for role in failing):
                 continue
             views = [unpinned]
             if len(effective) > 1:
                 views += [
-                    _with_tie(unpinned, it.action) for it in effective if it.action.verb == "service add"
+                    _with_service(unpinned, it.action) for it in effective if it.action.verb == "service add"
                 ]
             if not any(may_stop(it.action, view, node, member) for it in effective for view in views):
                 yield f"O2: {member} was stopped on {node}"
 
 
-def _with_tie(view: View, add: Action) -> View:
+def _with_service(view: View, add: Action) -> View:
     """The view that a second command may meet after this `add`."""
     machine = view.machines[add.node]
-    machine = machine._replace(ties=machine.ties | {add.role: add.line})
+    machine = machine._replace(services=machine.services | {add.role: add.line})
     return view._replace(machines=view.machines | {add.node: machine})
 
 
@@ -164,7 +164,7 @@ def _settings(view: View) -> dict:
     for mark in ("pinned", "paused", "drained"):
         settings |= {(mark, name): True for name in view.marked(mark)}
     for node, machine in view.machines.items():
-        settings |= {("service", f"{role} on {node}"): line for role, line in machine.ties.items()}
+        settings |= {("service", f"{role} on {node}"): line for role, line in machine.services.items()}
         settings |= {("job", f"{role} on {node}"): line for role, line in machine.jobs.items()}
         settings |= {("option", f"{setting_of(option)} on {node}"): option for option in machine.options}
     return settings
@@ -181,7 +181,7 @@ def _silently_unmanaged(effective: list[Result], after: View) -> Iterator[str]:
 
 def _wrong_drop_ins(view: View) -> Iterator[str]:
     for node, machine in view.machines.items():
-        units = {unit for line in machine.ties.values() for unit in line.units}
+        units = {unit for line in machine.services.values() for unit in line.units}
         if units != machine.guarded:
             yield f"O4: {node} has tied {sorted(units)}, but drop-ins for {sorted(machine.guarded)}"
 
@@ -286,7 +286,7 @@ def _seats_differ(view: View, idle_holders: set[str]) -> str:
         return ""
     if idle := idle_holders.intersection(view.connected):
         return f"but it is not on {sorted(idle)}"
-    ready = [node for node in view.standbys(POOL) if view.machines[node].ties[POOL].values("--max")]
+    ready = [node for node in view.standbys(POOL) if view.machines[node].services[POOL].values("--max")]
     if ready and len(view.working(POOL)) < 2 and SECOND_SEAT not in view.marked("paused"):
         return f"with a free seat, although {ready} stand by"
     return "" if idle_holders or view.row(POOL)["state"] in ("running", "crashing") else "but it runs"

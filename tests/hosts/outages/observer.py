@@ -65,7 +65,7 @@ def machine_of(host: Host) -> Machine:
     runs_cold_backup = bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True))
     return Machine(
         running=running,
-        ties={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
+        services={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
         jobs={role: command for role, command in jobs.items() if command},
         guarded=frozenset(path.parent.stem for path in drop_ins),
         broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),

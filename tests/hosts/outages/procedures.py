@@ -127,7 +127,7 @@ class Procedures:
         machines = self._see().machines.values()
         if any(machine.loose.intersection(UNITS[role][0]) for machine in machines):
             return None
-        return next((machine.ties[role] for machine in machines if role in machine.ties), None)
+        return next((machine.services[role] for machine in machines if role in machine.services), None)
 
     def _add(self, node: str, old: str, new: str, line: Line) -> Action:
         action = service_add(self._see(), node, new, line, _TIMEOUT)

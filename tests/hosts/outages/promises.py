@@ -23,7 +23,7 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
             earlier = before.machines[node]
             kept = earlier.work(role) if "--keep-running" in words else set()
             members = earlier.members(role)
-            return role not in here.ties and members & set(here.running) == kept
+            return role not in here.services and members & set(here.running) == kept
         case "service unblock":
             return not after.has_problem(role, "blocked")
         case "pin" if role:
@@ -100,12 +100,12 @@ def keeps_promise(result: Result, before: View, after: View) -> bool:
 def _is_added(action: Action, before: View, after: View) -> bool:
     here = after.machines[action.node]
     earlier = before.machines[action.node]
-    if earlier.planned_failure == LATE and action.role in earlier.ties:  # the supervisor rolls it back
-        return here.ties.get(action.role) == earlier.ties[action.role]
+    if earlier.planned_failure == LATE and action.role in earlier.services:  # the supervisor rolls it back
+        return here.services.get(action.role) == earlier.services[action.role]
     dropped = earlier.members(action.role) - action.line.members
-    if here.ties.get(action.role) != action.line or dropped & here.loose:
+    if here.services.get(action.role) != action.line or dropped & here.loose:
         return False
-    if action.target in here.ties:
+    if action.target in here.services:
         return False
     if after.has_quorum and after.holder(action.role) == action.node and action.node in after.connected:
         return set(after.row(action.role)["members"]) == action.line.members
@@ -211,8 +211,8 @@ def _is_balanced(role: str, before: View, after: View) -> bool:
         needed = [job for job in JOBS_WITH_DB if holders.intersection(after.having(job))]
         targets = targets.intersection(*map(after.having, needed))
     if role == POOL and len(after.holders(role)) > 1:
-        targets = {node for node in targets if after.machines[node].ties[role].values("--max")}
-    lines = [after.machines[node].ties[role] for node in after.having(role)]
+        targets = {node for node in targets if after.machines[node].services[role].values("--max")}
+    lines = [after.machines[node].services[role] for node in after.having(role)]
     homes = {home for line in lines for home in line.values("--prefer")}
     if not holders or len(homes) > 1:
         return True

@@ -90,8 +90,8 @@ def test_a_step_is_judged_by_its_contracts(exit_codes, after, expected):
 
 
 def at_home(home):
-    ties = {"web": LINE.having("--prefer", home)}
-    return doctored(doctored(seen(), "db1", ties=ties), "db2", ties=ties)
+    services = {"web": LINE.having("--prefer", home)}
+    return doctored(doctored(seen(), "db1", services=services), "db2", services=services)
 
 
 def with_electorate(**fields):
@@ -137,7 +137,7 @@ def test_a_promise_is_compared_with_the_processes_and_files(action, kept, broken
 
 
 def test_a_removal_may_stop_what_was_adopted_a_moment_earlier():
-    before = doctored(seen(), "db1", ties={}, guarded=frozenset())
+    before = doctored(seen(), "db1", services={}, guarded=frozenset())
     after = doctored(before, "db1", running={})
     actions = service_add(before, "db1", "web", LINE), command("service remove")
     results = [Result(action, 0, "", 1, after.machines) for action in actions]
@@ -166,7 +166,7 @@ def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
         (doctored(seen(), "db1", running={}), "O5"),
         (doctored(seen(), "db1", is_cut=True), "O5"),
         (doctored(seen(), "db1", in_transition={WEB}), "O5"),
-        (doctored(seen(), "db2", ties={}), "O5"),
+        (doctored(seen(), "db2", services={}), "O5"),
         (doctored(seen(), "db2", jobs={"report": "work"}), "O5"),
         (doctored(PAUSED, "db2", running={WEB: 8}), "O5"),
     ],
@@ -221,7 +221,7 @@ def test_an_unhealthy_server_must_exit_in_time(exit_code, after, expected):
     ("problems", "is_reported"), [([], False), ([DOWN | {"role": "db", "kind": "data_unwritable"}], True)]
 )
 def test_a_full_disk_must_be_an_error(problems, is_reported):
-    fields = {"running": {MOUNT: 1}, "ties": {"db": Line((MOUNT,))}, "is_disk_full": True}
+    fields = {"running": {MOUNT: 1}, "services": {"db": Line((MOUNT,))}, "is_disk_full": True}
     view = doctored(seen(problems=problems), "db3", **fields)
     assert ("O9" not in claims(judges.unrest(view))) == is_reported
 
@@ -242,6 +242,6 @@ def test_a_seed_and_a_record_give_the_same_step_again():
     [(0, "", True), (8, "was saved", True), (8, "was rolled back: polity does not manage it", False)],
 )
 def test_add_must_report_a_resource_that_it_leaves_unmanaged(exit_code, output, is_found):
-    view = doctored(seen(), "db1", ties={}, guarded=frozenset())
+    view = doctored(seen(), "db1", services={}, guarded=frozenset())
     result = Result(service_add(view, "db1", "web", LINE), exit_code, output, 1, view.machines)
     assert any(text.startswith("O10") for text in judges.judge_step([result], view, view)) == is_found

@@ -83,7 +83,7 @@ class Machine(NamedTuple):
 
     running: dict[str, int]
     """The members that are there, each with its process id or mount id. An address has 0."""
-    ties: dict[str, Line]
+    services: dict[str, Line]
     jobs: dict[str, str]
     """The command of each job's unit."""
     guarded: frozenset[str] = frozenset()
@@ -107,25 +107,25 @@ class Machine(NamedTuple):
     """The content of `workload.FAILURE_FLAG`."""
 
     def members(self, role: str) -> set[str]:
-        return self.ties.get(role, Line()).members
+        return self.services.get(role, Line()).members
 
     def work(self, role: str) -> set[str]:
         return self.members(role) & set(self.running)
 
     def runs(self, role: str) -> bool:
-        return role in self.ties and self.work(role) == self.members(role)
+        return role in self.services and self.work(role) == self.members(role)
 
     def has_health_check(self, role: str) -> bool:
-        return bool(self.ties.get(role, Line()).values("--health-cmd"))
+        return bool(self.services.get(role, Line()).values("--health-cmd"))
 
     @property
-    def tied(self) -> set[str]:
-        return {member for line in self.ties.values() for member in line.members}
+    def managed(self) -> set[str]:
+        return {member for line in self.services.values() for member in line.members}
 
     @property
     def loose(self) -> set[str]:
         """What runs without polity."""
-        return set(self.running) - self.tied
+        return set(self.running) - self.managed
 
 
 class View(NamedTuple):
@@ -215,7 +215,7 @@ class View(NamedTuple):
 
     def seats(self, role: str) -> int:
         """The highest --max of any node."""
-        lines = [machine.ties.get(role, Line()) for machine in self.machines.values()]
+        lines = [machine.services.get(role, Line()) for machine in self.machines.values()]
         return max((int(value) for line in lines for value in line.values("--max")), default=1)
 
     def holders(self, role: str) -> list[str]:
@@ -245,7 +245,7 @@ class View(NamedTuple):
 
     def having(self, role: str) -> list[str]:
         """The nodes on which this service or job is added."""
-        return [node for node, machine in self.machines.items() if role in {*machine.ties, *machine.jobs}]
+        return [node for node, machine in self.machines.items() if role in {*machine.services, *machine.jobs}]
 
     def working(self, role: str) -> list[str]:
         """The nodes on which any member runs."""

@@ -1,13 +1,14 @@
 """Simulates pauses and wrong unblocks under the fences that cannot prevent a double mount.
 
-G9 of `ties.py` holds in both directions here: a node reports a double mount exactly if it had one.
+G9 of `managed_services.py` holds in both directions here: a node reports a double mount exactly if it had
+one.
 """
 
 from tests.judges.operation import Violation
+from tests.simulation.runs.managed_services import ServiceSimulation
 from tests.simulation.runs.plan import Kind, Schedule
 from tests.simulation.runs.reserved import Pause, Reserved, Scene
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.ties import Ties
 
 
 class DoubleMounts(Reserved):
@@ -37,7 +38,7 @@ class DoubleMounts(Reserved):
         """The disk has no reservation."""
 
     def _finish(self):
-        Ties._finish(self)
+        ServiceSimulation._finish(self)
         if self._reported != self.overtaken:
             raise Violation(f"G9: {sorted(self.overtaken)} had a double mount, not {sorted(self._reported)}")
 

@@ -8,11 +8,11 @@ from random import Random
 
 from polity_cli.run.job import HealthCheck
 from polity_cli.units.definition import is_mount
+from tests.simulation.runs.managed.deeds import Backup, Change, Deed
+from tests.simulation.runs.managed.program import START_S
+from tests.simulation.runs.managed.units import REQUIRED, Habits
+from tests.simulation.runs.managed_services import HARMLESS, HOLDER, Act, Care, Script, play
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Backup, Change, Deed
-from tests.simulation.runs.tied.program import START_S
-from tests.simulation.runs.tied.units import REQUIRED, Habits
-from tests.simulation.runs.ties import HARMLESS, HOLDER, Act, Care, Script, play
 
 _GROUPS = (
     ("db.service",),

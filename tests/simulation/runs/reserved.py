@@ -4,7 +4,7 @@ D1  once a later mount exists, no earlier one can write, unless the storage has 
 D2  no deposed node shuts out the holder
 D3  once all faults are over, the holder can write over each path, and no other node over any
 
-These take the place of G1 and G7 in `ties.py`, whose other claims hold too.
+These take the place of G1 and G7 in `managed_services.py`, whose other claims hold too.
 """
 
 import sys
@@ -16,10 +16,10 @@ from typing import NamedTuple
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.units.storage.interface import Storage
 from tests.judges.operation import Violation
+from tests.simulation.runs.managed_services import HOLDER, Act, Care, Mistake, Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import current
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.ties import HOLDER, Act, Care, Mistake, Script, Ties
 from tests.simulator.electorates import ROLE
 from tests.simulator.scsi import LioTarget, Target
 
@@ -72,7 +72,7 @@ OWN_SUCCESSOR = Scene(
 """A holder on LIO logs in again, and then starts a new term, in which it removes its old session's key."""
 
 
-class Reserved(Ties):
+class Reserved(ServiceSimulation):
     def __init__(self, scene, script, schedule, folder):
         super().__init__(script, schedule, folder)
         self.span_s = scene.span_s
@@ -100,7 +100,7 @@ class Reserved(Ties):
         self.starts.append((machine.node, self._net.now_s))
 
     def on_carry_on(self, machine):
-        self._untied = ""
+        self._unmanaged = ""
 
     @property
     def _lock(self):
@@ -170,7 +170,7 @@ class Reserved(Ties):
             self._wake(pause.node)
 
         self.environment.tell(pause.node, f"is paused with its clock, {self.paused_at[-1]}")
-        self._untied = ""
+        self._unmanaged = ""
         self._machines[pause.node].judge.on_freeze()
         self._net.pause(pause.node)
         self._paused.setdefault(pause.node, (self._net.now_s, self._net.take_events(pause.node)))

@@ -1,4 +1,4 @@
-"""Simulates adoptions that fail, and added units that warm up. The claims of `ties.py` apply too.
+"""Simulates adoptions that fail, and added units that warm up. The claims of `managed_services.py` apply too.
 
 An undone adoption leaves its resources running, so G1 and G10 keep watching them.
 
@@ -15,16 +15,16 @@ from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
 from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
+from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import failed_adoption, uninstall
 from polity_cli.units.supervisor.orders import Unmanage
-from polity_cli.units.tie import SupervisorCommand
+from tests.simulation.runs.managed import deeds
+from tests.simulation.runs.managed.units import APPENDED
+from tests.simulation.runs.managed_services import Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.tied import deeds
-from tests.simulation.runs.tied.units import APPENDED
-from tests.simulation.runs.ties import Script, Ties
 from tests.simulator.electorates import ROLE
 
 _RUNNING = ("data.mount", "db.service")
@@ -38,16 +38,16 @@ class Step(Enum):
     COUNT_UNITS = "the number of units should be"
 
 
-class Rollbacks(Ties):
+class Rollbacks(ServiceSimulation):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self._has_pins = True  # this enables the reports
         self.is_undone = False
         self.is_standby_added = False
 
-    def _add_tie(self, machine):
+    def _add_service(self, machine):
         if not self.script.adopter:
-            super()._add_tie(machine)
+            super()._add_service(machine)
 
     def _apply_incident(self, incident):
         super()._apply_incident(incident)
@@ -87,7 +87,7 @@ class Rollbacks(Ties):
         line = SupervisorCommand.for_add(["polity"], machine.job, definition, {})
         machine.change = PendingChange(line.command, [], list(_RUNNING), restarts=False)
         machine.is_add_waiting = True
-        super()._add_tie(machine)
+        super()._add_service(machine)
         unit = machine.systemd.units[APPENDED]
         unit.start_s = inf
         machine.systemd.call_later(_FAILURE_S - self.environment.net.now_s, fail_once)
@@ -104,10 +104,10 @@ class Rollbacks(Ties):
         with self.environment.session(machine.node) as session:
             uninstall.check_last_node(session, ROLE, Deadline(5))
             machine.may_run_unmanaged = True
-            machine.program.submit(Unmanage(), machine.remove_tie)
+            machine.program.submit(Unmanage(), machine.remove_service)
             current().sleep(3)
             clear_role(session, ROLE)
-        self.is_undone = not machine.is_tied
+        self.is_undone = not machine.is_managed
 
     def _check_final(self, machine):
         if machine.record.has_pending_change:
@@ -117,7 +117,7 @@ class Rollbacks(Ties):
         with self.environment.session(machine.node) as session:
             failed_adoption.wait_for_other_nodes(session, ROLE, 15, self.environment.say)
         self.is_standby_added = True
-        self._later(install_s, super()._add_tie, machine)
+        self._later(install_s, super()._add_service, machine)
 
     def _finish(self):
         if not self.is_undone:

@@ -1,6 +1,7 @@
 """Simulates shutdowns with the shipped coordinator: `python -m tests.simulation.runs.shutdowns SEED`.
 
-The claims of `ties.py` hold too, so the service never runs twice, and it returns after power-on. In addition:
+The claims of `managed_services.py` hold too, so the service never runs twice, and it returns after power-on.
+In addition:
 
 U1  without a crash, no service is killed
 U2  no service starts on a node that is shutting down
@@ -20,11 +21,11 @@ from polity_cli.shutdown import rules
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd_signals import Signal, SignalKind
+from tests.simulation.runs.managed.units import Habits
+from tests.simulation.runs.managed_services import Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.tied.units import Habits
-from tests.simulation.runs.ties import Script, Ties
 from tests.simulator.systemd.service import Service
 
 SAVE_S = 15.0
@@ -42,7 +43,7 @@ class Power(Enum):
     ON = "the power returns"
 
 
-class Shutdowns(Ties):
+class Shutdowns(ServiceSimulation):
     """`exits` has the time at which each agent exited, and `kills` the nodes that killed the service."""
 
     def __init__(self, *arguments):
@@ -142,7 +143,7 @@ class Shutdowns(Ties):
         if machine is None:
             self._terminate_agent(node)
             return
-        jobs = machine.systemd.submit("stop", "--job-mode=replace-irreversibly", machine.tie.supervisor)
+        jobs = machine.systemd.submit("stop", "--job-mode=replace-irreversibly", machine.service.supervisor)
 
         def continue_when_stopped():
             if not all(job.result for job in jobs):
@@ -150,7 +151,7 @@ class Shutdowns(Ties):
             elif node in self._shutting_down_since:
                 self._terminate_agent(node)
             else:
-                machine.systemd.submit("start", machine.tie.supervisor)
+                machine.systemd.submit("start", machine.service.supervisor)
 
         continue_when_stopped()
 
@@ -191,7 +192,7 @@ class Shutdowns(Ties):
         self._net.start_agent(node)
         self._start_agent(node)
         if machine := self._machines.get(node):
-            machine.systemd.submit("start", machine.tie.supervisor)
+            machine.systemd.submit("start", machine.service.supervisor)
 
     def _finish(self):
         super()._finish()

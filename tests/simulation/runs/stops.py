@@ -1,4 +1,4 @@
-"""Simulates services that must stop, or must stay stopped. The claims of `ties.py` apply too.
+"""Simulates services that must stop, or must stay stopped. The claims of `managed_services.py` apply too.
 
 K1  a failed service without a stop timeout is replaced about a minute after its stop could begin
 K2  no unit is killed in a planned stop, before its own stop timeout, or for the failure of another unit
@@ -22,11 +22,11 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.system import clock
 from polity_cli.units import job_lock
 from polity_cli.units.members.states import was_main_killed
+from tests.simulation.runs.managed.deeds import Deed
+from tests.simulation.runs.managed.units import TEXTS, WITH_SESSION, Habits
+from tests.simulation.runs.managed_services import Care, Repair, Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.schedule import simulate
-from tests.simulation.runs.tied.deeds import Deed
-from tests.simulation.runs.tied.units import TEXTS, WITH_SESSION, Habits
-from tests.simulation.runs.ties import Care, Repair, Script, Ties
 from tests.simulator.electorates import ROLE
 
 SERVER = "db.service"
@@ -64,7 +64,7 @@ class Expect(Enum):
     WORKERS = "the number of workers should be"
 
 
-class Stops(Ties):
+class Stops(ServiceSimulation):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self._has_pins = True
@@ -112,7 +112,7 @@ class Stops(Ties):
                 self._end_pin()
                 self._as_user("n2", partial(self._unpin_by_name, machine))
             case Step.BEGIN_JOB:
-                self._job.enter_context(job_lock.held(machine.tie))
+                self._job.enter_context(job_lock.held(machine.service))
                 systemd.submit("stop", SERVER)
             case Step.END_JOB:
                 self._job.close()
@@ -133,7 +133,7 @@ class Stops(Ties):
         command = Unpinning([ROLE])
         command.run(retry_loop)
         has_warned = any(f"`systemctl start {SERVER}`" in warning for warning in command.warnings)
-        if has_warned != (job_lock.held_until_s(machine.tie) == inf):
+        if has_warned != (job_lock.held_until_s(machine.service) == inf):
             self.accuse(f"K7: the warnings of `unpin` are {command.warnings}")
 
     def _watch_servers(self, _=None):

@@ -5,11 +5,11 @@ import pytest
 from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
 from polity_cli.system import clock
+from tests.simulation.runs.managed import stand_ins
+from tests.simulation.runs.managed.deeds import Deed
+from tests.simulation.runs.managed.units import Habits
+from tests.simulation.runs.managed_services import Care, Repair, Script, play
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied import stand_ins
-from tests.simulation.runs.tied.deeds import Deed
-from tests.simulation.runs.tied.units import Habits
-from tests.simulation.runs.ties import Care, Repair, Script, play
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,10 @@ from polity_cli.run.renewer import Renewer
 from polity_cli.run.reporter import Reporter
 from polity_cli.units.supervisor.custody import WorkLockManager
 from tests.judges.operation import Violation
+from tests.simulation.runs.managed.deeds import Deed
+from tests.simulation.runs.managed.units import Habits
+from tests.simulation.runs.managed_services import Act, Care, Repair, Script, draw_disk, play
 from tests.simulation.runs.plan import ROLE, Incident, Kind
-from tests.simulation.runs.tied.deeds import Deed
-from tests.simulation.runs.tied.units import Habits
-from tests.simulation.runs.ties import Act, Care, Repair, Script, draw_disk, play
 
 PAUSE = Incident(4.0, "n0", Repair.PAUSE)
 DAMAGE = Incident(4.0, "n0", Repair.DAMAGE)

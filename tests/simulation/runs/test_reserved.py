@@ -3,9 +3,9 @@
 import pytest
 
 from tests.judges.operation import Violation
+from tests.simulation.runs.managed_services import Care, Repair
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.reserved import OWN_SUCCESSOR, TWO_PATHS, Pause, San, Scene, draw, play
-from tests.simulation.runs.ties import Care, Repair
 
 MOVE = Incident(3.0, "n2", Kind.TRANSFER, ("n1",))
 FORGETS = Incident(3.0, "n0", San.RESTART)

@@ -14,6 +14,8 @@ from polity_cli.shutdown.rules import QuorumHold
 from polity_cli.units.definition import Definition
 from polity_cli.units.supervisor.rules import ending
 from tests.judges.operation import Violation
+from tests.simulation.runs.managed.units import TEXTS, Habits
+from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident
 from tests.simulation.runs.shutdowns import (
     POWER_ON_S,
@@ -27,8 +29,6 @@ from tests.simulation.runs.shutdowns import (
     script_of,
     shut_down,
 )
-from tests.simulation.runs.tied.units import TEXTS, Habits
-from tests.simulation.runs.ties import Care
 
 NODES = ("n0", "n1", "n2")
 TOGETHER = script_of(*(shut_down(10, node) for node in NODES))

@@ -3,7 +3,7 @@
 To add a kind, subclass `MemberKind` (`interface.py`) or the closest existing kind, and select it in
 `registry.py`. It receives the unit properties that `members.py` and `guards/inspection.py` request.
 
-A definition lists only service and mount units (`unit_named` in `tie.py`). Their order does not depend on
-their kind: `Definition` determines which services need a mount, and which must keep running until it is
-unmounted.
+A definition lists only service and mount units (`unit_named` in `managed_service.py`). Their order does not
+depend on their kind: `Definition` determines which services need a mount, and which must keep running until
+it is unmounted.
 """

@@ -15,7 +15,7 @@ from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stacks import Stack
 from polity_cli.units.members.states import is_running
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _KNOWN_COMMANDS = "`run --name NAME`, `start NAME` or `docker compose -p NAME up`"
 

@@ -8,11 +8,11 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.system import systemd
 from polity_cli.system.systemd import ActiveState, LoadState, State, is_down
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class ResourceContext(Protocol):
@@ -105,10 +105,10 @@ class MemberKind(ABC):
     # Files
 
     @abstractmethod
-    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
+    def drop_in(self, service: ManagedService, definition: Definition, state: State) -> str:
         """Return the rest of the unit's drop-in, after the conditions in its section [Unit]."""
 
-    def other_drop_ins(self, tie: ManagedService, state: State) -> dict[str, str]:
+    def other_drop_ins(self, service: ManagedService, state: State) -> dict[str, str]:
         """Return further drop-ins, by their paths in a folder of units. Each must name the permit."""
         return {}
 

@@ -14,13 +14,13 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity, related
 from polity_cli.units.members.mounts import Mount, is_of_the_system
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 FSTAB = "/etc/fstab"
 DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
@@ -76,13 +76,13 @@ class MountKind(MemberKind):
 
     # Files
 
-    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
+    def drop_in(self, service: ManagedService, definition: Definition, state: State) -> str:
         return "StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
 
-    def other_drop_ins(self, tie: ManagedService, state: State) -> dict[str, str]:
+    def other_drop_ins(self, service: ManagedService, state: State) -> dict[str, str]:
         if state["SourcePath"] != FSTAB:
             return {}
-        text = _any_disk_check(tie, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
+        text = _any_disk_check(service, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
         return {f"systemd-fsck@.service.d/zz-polity-{self.name}.conf": text}
 
     def companions(self, state: State) -> list[str]:
@@ -159,8 +159,8 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
     """Yield what a stop would unmount too, such as the other subvolumes of a btrfs."""
     mount = Mount.of(unit)
     points = set(mount.points_of_device())
-    tied = {name for tie in ManagedService.all() for name in tie.definition().mounts}
-    for name in tied - members.keys():
+    managed = {name for service in ManagedService.all() for name in service.definition().mounts}
+    for name in managed - members.keys():
         with suppress(Unfit):  # a lost unit is a flaw of its own tie
             other = Mount.of(name)
             if other.shares_device_with(mount):
@@ -172,13 +172,13 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
         )
 
 
-def _any_disk_check(tie: ManagedService, mount_file: str, mount_drop_in: str) -> str:
+def _any_disk_check(service: ManagedService, mount_file: str, mount_drop_in: str) -> str:
     """Return a drop-in for all instances of systemd-fsck@, which skips the one that a tied mount requires.
 
     An instance is named after its device. If a boot follows an edit of fstab, polity has not seen that name.
     """
     test = 'test -e "$1" || test ! -e "$2" || ! grep -qsxF "Requires=$4" "$3"'
-    words = ["/bin/sh", "-c", test, "polity", tie.permit, mount_drop_in, mount_file]
+    words = ["/bin/sh", "-c", test, "polity", service.permit, mount_drop_in, mount_file]
     return f"""[Service]
 # Another node may have the disk of this mount. All other disks are checked as usual.
 ExecCondition={command_line(words)} %n

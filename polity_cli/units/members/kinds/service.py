@@ -12,6 +12,7 @@ from polity_cli.system import processes, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 from polity_cli.units.definition import Definition
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
 from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity
 from polity_cli.units.members.mounts import point_of
@@ -19,8 +20,7 @@ from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.states import is_dying, is_running, is_task, time_of
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
-from polity_cli.units.tie import ManagedService
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _REMAINS_S = 4.0
 """The time that the other processes of a crashed service get to end, before a restart kills them."""
@@ -96,7 +96,7 @@ class ServiceKind(MemberKind):
 
     # Files
 
-    def drop_in(self, tie: ManagedService, definition: Definition, state: State) -> str:
+    def drop_in(self, managed_service: ManagedService, definition: Definition, state: State) -> str:
         text = ""
         for earlier in definition.units[: definition.units.index(self.name)]:
             text += f"After={earlier}\n"
@@ -106,11 +106,11 @@ class ServiceKind(MemberKind):
             text += f"Wants={socket}\n"
         # systemd stops a bound service before the supervisor unmounts, so one that a mount needs is unbound.
         if self.name not in definition.before_mounts:
-            text += f"BindsTo={tie.supervisor}\nAfter={tie.supervisor}\n"
+            text += f"BindsTo={managed_service.supervisor}\nAfter={managed_service.supervisor}\n"
         text += f"""StartLimitIntervalSec=0
 
 [Service]
-EnvironmentFile=-{tie.permit}
+EnvironmentFile=-{managed_service.permit}
 # A unit that ends by itself waits for a restart that never comes. So polity can tell that from a stop.
 Restart={"on-failure" if state["Type"] == ServiceType.ONESHOT else "always"}
 RestartSec=infinity

@@ -17,7 +17,7 @@ from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.stack_watch import StackWatch
 from polity_cli.units.members.stacks import Stack, StackContainer
 from polity_cli.units.members.states import is_up
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class StackKind(ContainerKind):

@@ -5,8 +5,8 @@ from typing import NamedTuple
 from polity_cli.system.clock import utc
 from polity_cli.units.storage.mirror import rules
 from polity_cli.units.storage.mirror.rules import Current, DiskState, MirrorLink, ReplicaState
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 from polity_cli.wire.mirrors import DiskMatch, MirrorState
-from polity_cli.wire.ties import Effect, ServiceProblem
 
 
 class MirrorView(NamedTuple):

@@ -13,7 +13,7 @@ from polity_cli.units.members.disks import SYSTEM_PATH
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import configuration, drbd, handler
 from polity_cli.units.storage.mirror.configuration import ConfigSection, Fallback
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _HANDLER = re.compile(r"(\S*polity) service fence-peer")
 _RESETS_MACHINE = re.compile(r"sysrq-trigger|(?<![\w.-])(reboot|halt|poweroff|shutdown)(?![\w./-])")

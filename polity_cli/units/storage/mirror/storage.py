@@ -20,7 +20,7 @@ from polity_cli.units.storage.mirror import drbd, findings, handler, identity, n
 from polity_cli.units.storage.mirror.keeper import MirrorController
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current
-from polity_cli.wire.ties import Effect, ServiceProblem
+from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _DRBD_HINT = "see `drbdadm dump` and `journalctl -k`"
 _PROMOTION_S = 60.0

@@ -10,14 +10,14 @@ from polity_cli.run import disk_pins
 from polity_cli.run.job import Bounds
 from tests.judges.operation import Violation
 from tests.judges.runs import judge_runs
+from tests.simulation.runs.managed.units import Habits
+from tests.simulation.runs.managed_services import Script, ServiceSimulation
 from tests.simulation.runs.moves.commands import CommandLine, load_commands
 from tests.simulation.runs.moves.scenarios import NODES, Restriction
 from tests.simulation.runs.moves.steps import StepCounter
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
-from tests.simulation.runs.tied.units import Habits
-from tests.simulation.runs.ties import Script, Ties
 from tests.simulator.electorates import ROLE
 
 _LEASE_S = 10
@@ -198,11 +198,12 @@ class MoveSimulation(Simulation):
         return self._judge_of_takeovers.newest(name)
 
 
-class SupervisedService(MoveSimulation, Ties):
+class SupervisedService(MoveSimulation, ServiceSimulation):
     """A mount and a service under the shipped supervisors."""
 
     def __init__(self, scenario, outage, schedule, folder):
-        # `Ties` allows no stop in a script without faults, so the script lists one. It is never applied.
+        # `ServiceSimulation` allows no stop in a script without faults, so the script lists one. It is never
+        # applied.
         script = Script(
             (Incident(0.0, "all", Kind.CLEAR),),
             fences=(scenario.fence,) * len(NODES),
@@ -243,7 +244,7 @@ class SupervisedService(MoveSimulation, Ties):
                 self._stays_paused = False
 
     def _on_exit(self, command):
-        """Also turns on the checks of `Ties` for a pause or a pin that has succeeded."""
+        """Also turns on the checks of `ServiceSimulation` for a pause or a pin that has succeeded."""
         super()._on_exit(command)
         if command.exit_code != 0:
             return

@@ -7,9 +7,9 @@ target and the node that runs the command.
 from enum import Enum
 from typing import NamedTuple
 
+from tests.simulation.runs.managed.deeds import Deed, Removal
+from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Deed, Removal
-from tests.simulation.runs.ties import Care
 from tests.simulator.electorates import ROLE
 
 NODES = ("n0", "n1", "n2")

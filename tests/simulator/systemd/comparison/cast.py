@@ -7,7 +7,7 @@ from pathlib import Path
 
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 
 _PROGRAM = Path(__file__).with_name("program.py")
 
@@ -18,14 +18,14 @@ class Cast:
     def __init__(self, prefix: str, extras: Mapping[str, str]) -> None:
         self.folder = f"/run/{prefix}"
         self.point = f"{self.folder}/disk"
-        self.tie = ManagedService.of(f"{prefix}-web")
+        self.service = ManagedService.of(f"{prefix}-web")
         self.names = {
-            "supervisor": self.tie.supervisor,
+            "supervisor": self.service.supervisor,
             "disk": f"run-{prefix}-disk.mount",
             "web": f"{prefix}-web.service",
             "other": f"{prefix}-other.service",
         }
-        self.permits = [self.tie.permit, self.tie.turn(0), self.tie.turn(1)]
+        self.permits = [self.service.permit, self.service.turn(0), self.service.turn(1)]
         self._definition = Definition(prefix, (self.names["disk"], self.names["web"]))
         self._extras = extras
 
@@ -50,8 +50,8 @@ class Cast:
 
     def _supervisor(self) -> str:
         command = ["/bin/true", "service", "supervise", "--lease=10", "--", *self._definition.units]
-        return unit_texts.supervisor(self.tie, command, [])
+        return unit_texts.supervisor(self.service, command, [])
 
     def _drop_in(self, part: str) -> str:
         state = defaultdict(str, Type="notify")
-        return unit_texts.member(self.tie, self._definition, self.names[part], state)
+        return unit_texts.member(self.service, self._definition, self.names[part], state)

@@ -55,7 +55,7 @@ class ModelStage(Stage):
             case "miss-watchdog":
                 unit.notify("WATCHDOG_USEC=1000")
             case "forbid":
-                self._files.remove(self.cast.tie.permit)
+                self._files.remove(self.cast.service.permit)
             case "occupy":
                 unit.is_busy = True
             case "vacate":

@@ -50,7 +50,7 @@ class RealStage(Stage):
                 for flag in ("hold-start", "hold-stop"):
                     self._path(f"{self.cast.folder}/{part}.{flag}").unlink(missing_ok=True)
             case "forbid":
-                self._path(self.cast.tie.permit).unlink()
+                self._path(self.cast.service.permit).unlink()
             case "occupy":
                 self._open_files.enter_context(self._path(f"{self.cast.point}/file").open("w"))
             case "vacate":

@@ -13,11 +13,11 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import BackgroundTask
 from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.units.watchdog_owner import Owner
-from tests.planted_bugs.checks import TiedRuns
+from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.decisions import alter_decisions, alter_facts, with_timers
 from tests.planted_bugs.registry import bug
+from tests.simulation.runs.managed_services import Act, Script
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.ties import Act, Script
 
 MANUAL = {"fences": ("manual", "manual")}
 CUT = Incident(6.0, "n0", Kind.PART, ("n0",))
@@ -25,7 +25,7 @@ RECALL = Incident(6.0, "n2", Kind.RECALL)
 
 
 def _finds(breaks, *incidents, **options):
-    return TiedRuns(Script(incidents, **options), breaks)
+    return ManagedRuns(Script(incidents, **options), breaks)
 
 
 def _with_role_as_good_as_the_lock(facts):

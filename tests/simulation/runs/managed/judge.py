@@ -88,7 +88,7 @@ class MemberJudge:
 
     def _tick(self):
         self._systemd.call_later(_TICK_S, self._tick)
-        if self._machine.program.is_awake and self._machine.is_tied:
+        if self._machine.program.is_awake and self._machine.is_managed:
             self._awake_s += _TICK_S
             self._check_up()
             self._check_order()
@@ -99,7 +99,7 @@ class MemberJudge:
             self._lasted_s.clear()
 
     def _accuse(self, claim, text):
-        if self._machine.is_tied:
+        if self._machine.is_managed:
             self._world.accuse(f"{claim}: on {self._machine.node}, {text}")
 
     def _limit(self, claim, text, is_so, limit_s):

@@ -8,8 +8,8 @@ from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem
 from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
+from polity_cli.wire.managed_services import Effect, Match, RoleResources, flaws_in, managed_services_by_role
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
-from polity_cli.wire.ties import Effect, Match, RoleResources, flaws_in, ties_by_role
 
 _DATA_DISK_PROBLEMS = {
     Effect.UNWRITABLE: (Level.ERROR, ProblemKind.DATA_UNWRITABLE, "cannot write to its disk"),
@@ -17,23 +17,23 @@ _DATA_DISK_PROBLEMS = {
 }
 
 
-def judge_ties(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+def find_setup_problems(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     # An error needs proof, and an agent may remember a tie that was removed while the agent was down.
-    ties = ties_by_role(reports, only_running=True)
-    for role, works in ties.items():
+    services = managed_services_by_role(reports, only_running=True)
+    for role, works in services.items():
         for node, work in works.items():
             yield from _flaws(node, work)
             yield from _data_disks(node, work)
         if difference := describe_different_ids(role, works):
             yield Problem(Level.WARNING, ProblemKind.DIFFERENT_IDS, role, difference, SAME_IDS_HINT)
-    yield from _shared_members(ties)
-    yield from _hidden_jobs(ties, reports)
+    yield from _shared_members(services)
+    yield from _hidden_jobs(services, reports)
     yield from _double_mounts(reports)
 
 
 def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     """Yield these errors for stopped supervisors too, because the damage stays."""
-    for role, works in ties_by_role(reports).items():
+    for role, works in managed_services_by_role(reports).items():
         word = shell_word(role)
         for node, work in works.items():
             if work.mounted_beside:
@@ -78,16 +78,16 @@ def _data_disks(node: str, work: WorkReport) -> Iterator[Problem]:
             yield Problem(level, kind, work.role, text, f"on {node}: {found[0].hint}", node)
 
 
-def _shared_members(ties: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
+def _shared_members(managed_services: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
     """Yield the gravest thing that each pair of roles has in common."""
-    holdings = {role: RoleResources.of(works.values()) for role, works in ties.items()}
-    services = {role: _services(works) for role, works in ties.items()}
-    for role, other in combinations(ties, 2):
+    holdings = {role: RoleResources.of(works.values()) for role, works in managed_services.items()}
+    services = {role: _services(works) for role, works in managed_services.items()}
+    for role, other in combinations(managed_services, 2):
         overlaps = list(holdings[role].overlaps(holdings[other]))
         names = sorted(services[role] & services[other]) + [overlap.member for overlap in overlaps]
         if not names:
             continue
-        places = grouped(sorted((node, name) for name in (role, other) for node in ties[name]))
+        places = grouped(sorted((node, name) for name in (role, other) for node in managed_services[name]))
         proven = [overlap.text for overlap in overlaps if overlap.is_conflict and overlap.match is Match.SAME]
         if proven:
             text = f"two roles manage {' and '.join(proven)}, so two nodes can use it at once: {places}"
@@ -113,13 +113,14 @@ def _services(works: Mapping[str, WorkReport]) -> set[str]:
 
 
 def _hidden_jobs(
-    ties: Mapping[str, Mapping[str, WorkReport]], reports: Mapping[str, NodeReport]
+    services: Mapping[str, Mapping[str, WorkReport]], reports: Mapping[str, NodeReport]
 ) -> Iterator[Problem]:
     """Yield an error for each job that can never run, because a tie has the same role."""
     jobs = {work.role for report in reports.values() for work in report.work if work.origin == Origin.TIMER}
-    for role in sorted(jobs & ties.keys()):
+    for role in sorted(jobs & services.keys()):
         text = (
-            f"the job {role} cannot run, because a service on {', '.join(ties[role])} uses the same role name"
+            f"the job {role} cannot run, because a service on {', '.join(services[role])} uses "
+            "the same role name"
         )
         hint = (
             "on each node, add the job under another name, and then run `polity job remove "

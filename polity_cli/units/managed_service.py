@@ -173,23 +173,23 @@ class ManagedService(NamedTuple):
     def new_for(definition: Definition) -> "ManagedService":
         """Like `named_after`, but with a number if another tie has that name from a former member."""
         taken = ManagedService.all()
-        tie = plain = ManagedService.named_after(definition)
+        service = plain = ManagedService.named_after(definition)
         number = 1
-        while tie in taken:
+        while service in taken:
             number += 1
             ending = f"-{number}.service"
-            tie = ManagedService(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
-        return tie
+            service = ManagedService(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
+        return service
 
     @staticmethod
     def all() -> list["ManagedService"]:
         """Return the ties of this machine."""
-        return _ties_with_file(_SUPERVISOR)
+        return _services_with_file(_SUPERVISOR)
 
     @staticmethod
     def half_removed() -> list["ManagedService"]:
         """Return the ties that have a tombstone."""
-        return _ties_with_file(_TOMBSTONE)
+        return _services_with_file(_TOMBSTONE)
 
     @property
     def stem(self) -> str:
@@ -266,20 +266,20 @@ class ManagedService(NamedTuple):
         return f"ConditionPathExists={self.permit}\n"
 
 
-def tie_of_role(role: str) -> ManagedService | None:
+def service_of_role(role: str) -> ManagedService | None:
     """Find the tie that has this role on this machine."""
-    for tie in ManagedService.all():
-        if tie.definition().role == role:
-            return tie
+    for service in ManagedService.all():
+        if service.definition().role == role:
+            return service
     return None
 
 
-def ties_with(*members: str) -> list[ManagedService]:
+def services_with(*members: str) -> list[ManagedService]:
     """Find the ties of this machine that have any of these units or addresses."""
-    return [tie for tie in ManagedService.all() if tie.definition().has_any_of(*members)]
+    return [service for service in ManagedService.all() if service.definition().has_any_of(*members)]
 
 
-def _ties_with_file(prefix: str) -> list[ManagedService]:
+def _services_with_file(prefix: str) -> list[ManagedService]:
     names = sorted(os.listdir(FOLDER)) if os.path.isdir(FOLDER) else []
     own = (name for name in names if name.startswith(prefix) and name.endswith(".service"))
     return [ManagedService(name.removeprefix(prefix)) for name in own]

@@ -10,8 +10,8 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import command_line
 from polity_cli.units.guards.inspection import check_systemd
+from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import cgroup
-from polity_cli.units.tie import ManagedService
 
 
 @pytest.mark.parametrize(

@@ -59,16 +59,16 @@ class Findings(NamedTuple):
         )
 
 
-def ties_by_role(
+def managed_services_by_role(
     reports: Mapping[str, NodeReport], *, only_running: bool = False
 ) -> dict[str, dict[str, WorkReport]]:
     """Return the ties by role and node. One whose supervisor is stopped returns with the next boot."""
-    ties: dict[str, dict[str, WorkReport]] = {}
+    services: dict[str, dict[str, WorkReport]] = {}
     for node, report in reports.items():
         for work in report.work:
             if work.origin == Origin.TIE and (work.is_running or not only_running):
-                ties.setdefault(work.role, {})[node] = work
-    return dict(sorted(ties.items()))
+                services.setdefault(work.role, {})[node] = work
+    return dict(sorted(services.items()))
 
 
 def flaws_in(work: WorkReport) -> Iterator[ServiceProblem]:

@@ -7,17 +7,17 @@ from math import inf
 
 from polity_cli.errors import Unfit
 from polity_cli.units import job_lock
+from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
-from polity_cli.units.tie import SupervisorCommand
-from tests.simulation.runs.tied.program import START_S
-from tests.simulation.runs.tied.units import APPENDED
+from tests.simulation.runs.managed.program import START_S
+from tests.simulation.runs.managed.units import APPENDED
 
 _TROUBLE_S = 12.0
 """How long a unit misbehaves: for the next step or two of a schedule."""
 _COPY_S = 14.0
 """Longer than the start period and the retries of the health check."""
-_UNTIED_S = 1.0
+_UNMANAGED_S = 1.0
 """From `polity service remove` until the next `add`."""
 
 
@@ -61,7 +61,7 @@ _TROUBLES = {
 
 
 def do(machine, deed, target=""):
-    if not machine.is_tied:
+    if not machine.is_managed:
         return
     unit = machine.systemd.units.get(target)
     match deed:
@@ -80,7 +80,7 @@ def do(machine, deed, target=""):
             reload(machine, machine.job.bounds.lease_s)
         case Deed.LET_GO if machine.program.takes_orders:
             machine.may_run_unmanaged = True
-            machine.program.submit(Unmanage(), partial(_tie_anew, machine))
+            machine.program.submit(Unmanage(), partial(_add_service_again, machine))
         case Deed.CRASH:
             unit.exit()
         case Deed.STALL:
@@ -97,7 +97,7 @@ def back_up(machine, backup, target):
         return
     unit = machine.systemd.units[target]
     job = ExitStack()
-    job.enter_context(job_lock.held(machine.tie))
+    job.enter_context(job_lock.held(machine.service))
     _systemctl(machine, "stop", unit)
     if backup is Backup.COLD:
         machine.systemd.call_later(_COPY_S, partial(do, machine, Deed.START, target))
@@ -127,7 +127,7 @@ def step_down(machine):
 
 def reload(machine, lease_s, fence=None):
     """Do as `polity service add` does with a changed line. Another fence needs a restart."""
-    if not (machine.is_tied and machine.program.takes_orders):
+    if not (machine.is_managed and machine.program.takes_orders):
         return
     fence = fence or machine.fence
     cause = "--fence has changed" if fence != machine.fence else ""
@@ -164,12 +164,12 @@ def _by_hand(machine, deed, mount):
     judge.is_by_hand = False
 
 
-def _tie_anew(machine):
+def _add_service_again(machine):
     def add():
         if machine.supervisor.is_down:
-            machine.add_tie(adopts=all(unit.is_active for unit in machine.members))
+            machine.add_service(adopts=all(unit.is_active for unit in machine.members))
         else:
-            machine.systemd.call_later(_UNTIED_S, add)
+            machine.systemd.call_later(_UNMANAGED_S, add)
 
-    machine.remove_tie()
-    machine.systemd.call_later(_UNTIED_S, add)
+    machine.remove_service()
+    machine.systemd.call_later(_UNMANAGED_S, add)

@@ -1,4 +1,5 @@
-"""Simulates ties, whose work outlives its process: `python -m tests.simulation.runs.ties SEED [care|disk]`.
+"""Simulates ties, whose work outlives its process: `python -m tests.simulation.runs.managed_services SEED
+[care|disk]`.
 
 G1  with the fence watchdog or manual, the work is never on two nodes
 G2  a node is reset only with the fence watchdog, and while its work is there or its supervisor has failed
@@ -13,7 +14,7 @@ G8  after the pin of a service that fails or is paused, its node has the mounts.
 G9  a node reports a double mount only if it had one
 G10 a node releases the work lock of running resources only if an operator knows that they become unmanaged
 
-`tied/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
+`managed/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
 """
 
 import sys
@@ -37,15 +38,15 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.setup import unblocking
 from tests.judges.operation import Violation
 from tests.simulation.runs.maintenance_plan import Order, Verb
+from tests.simulation.runs.managed import deeds, seams
+from tests.simulation.runs.managed.deeds import Backup, Change, Deed, Removal
+from tests.simulation.runs.managed.machine import Machine
+from tests.simulation.runs.managed.units import Habits
 from tests.simulation.runs.operators import Operator
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
-from tests.simulation.runs.tied import deeds, seams
-from tests.simulation.runs.tied.deeds import Backup, Change, Deed, Removal
-from tests.simulation.runs.tied.machine import Machine
-from tests.simulation.runs.tied.units import Habits
 from tests.simulator.electorates import ROLE
 
 HOLDER = "the holder"
@@ -114,7 +115,7 @@ class Script(NamedTuple):
     preempted_s: float = 0.0
 
 
-class Ties(Simulation):
+class ServiceSimulation(Simulation):
     def __init__(self, script, schedule, folder):
         super().__init__(schedule, folder)
         self.script, self.span_s = script, max(it.at_s for it in script.incidents) + 25.0
@@ -124,7 +125,7 @@ class Ties(Simulation):
         self._machines = {f"n{i}": Machine(self, f"n{i}", fence) for i, fence in enumerate(script.fences)}
         self.stops, self.pins, self.replacements = [], 0, 0
         self.pinned_to, self._unpins, self._unpinning, self._allowed_stops = None, 0, 0, 0
-        self._untied = script.adopter
+        self._unmanaged = script.adopter
         self._second_copies = set()
         """The nodes whose work, before `add`, has run beside that of a holder."""
         self._added = set()
@@ -136,9 +137,9 @@ class Ties(Simulation):
         )
         self._reporting = Reporting(self.environment)
         if script.adopter:
-            self._machines[script.adopter].start_untied()
+            self._machines[script.adopter].start_unmanaged()
         for turn, machine in enumerate(self._machines.values()):
-            self.environment.net.call_at(0.5 + turn, self._add_tie, machine)
+            self.environment.net.call_at(0.5 + turn, self._add_service, machine)
 
     def _set_up(self, patch):
         super()._set_up(patch)
@@ -158,25 +159,25 @@ class Ties(Simulation):
         if self._has_pins:
             self._helpers.append(self._reporting.start(node))
 
-    def _add_tie(self, machine):
-        if self._untied and not self._machines[self._untied].has_work:
-            self._untied = ""
-        if self._untied and machine.node > self._untied:
-            self._later(0.1, self._add_tie, machine)
+    def _add_service(self, machine):
+        if self._unmanaged and not self._machines[self._unmanaged].has_work:
+            self._unmanaged = ""
+        if self._unmanaged and machine.node > self._unmanaged:
+            self._later(0.1, self._add_service, machine)
             return
         self._added.add(machine.node)
-        machine.add_tie(adopts=machine.node == self._untied)
+        machine.add_service(adopts=machine.node == self._unmanaged)
 
     def on_carry_on(self, machine):
-        if machine.node == self._untied and (self.starts or machine.was_restarted):
+        if machine.node == self._unmanaged and (self.starts or machine.was_restarted):
             self.accuse(f"G7: {machine.node} adopts work that may not have run alone")
-        if machine.node == self._untied:
-            self._untied = ""
+        if machine.node == self._unmanaged:
+            self._unmanaged = ""
 
     def on_stop(self, machine):
         self.stops.append(machine.node)
         has_fault = not all(incident.kind in HARMLESS for incident in self.script.incidents)
-        is_second_copy = machine.node == self._untied and bool(self.starts)
+        is_second_copy = machine.node == self._unmanaged and bool(self.starts)
         if not (has_fault or is_second_copy) and len(self.stops) > self._allowed_stops:
             self.accuse(f"G5: the work stops on {machine.node}, although nobody has asked for that")
         if self.pinned_to == machine.node and not (machine.program.ending.is_set() or machine.was_restarted):
@@ -184,13 +185,13 @@ class Ties(Simulation):
 
     def on_start(self, machine):
         self.starts.append((machine.node, self.environment.net.now_s))
-        if machine.node == self._untied:
-            self._untied = ""
-        if self._untied in self._holders():
-            self._second_copies.add(self._untied)
+        if machine.node == self._unmanaged:
+            self._unmanaged = ""
+        if self._unmanaged in self._holders():
+            self._second_copies.add(self._unmanaged)
         if self.pinned_to not in (None, machine.node):
             self.accuse(f"G6: the work starts on {machine.node}, but is pinned to {self.pinned_to}")
-        if [node for node in self._holders() if node != self._untied] != [machine.node]:
+        if [node for node in self._holders() if node != self._unmanaged] != [machine.node]:
             self.accuse(f"G1: the work is on {' and '.join(self._holders())}")
         is_overruled = any(
             it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
@@ -246,7 +247,7 @@ class Ties(Simulation):
             case Kind.CRASH if machine:
                 machine.lose_power()
             case Kind.RESTART if machine and not was_up:
-                machine.boot(is_tied=node in self._added)
+                machine.boot(is_managed=node in self._added)
             case Kind.PAUSE if machine:
                 machine.has_failed = True
                 machine.judge.on_freeze()
@@ -444,7 +445,7 @@ def play(script):
     schedule = Schedule(
         script.seed, script.shape, (), script.incidents, False, None, script.has_direct_way, script.rates
     )
-    return simulate(script.seed, schedule, lambda *arguments: Ties(script, *arguments))
+    return simulate(script.seed, schedule, lambda *arguments: ServiceSimulation(script, *arguments))
 
 
 def draw(seed):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from polity_cli.units.tie import ManagedService
+from polity_cli.units.managed_service import ManagedService
 from tests.setup.paper_node import paper_node
 
 
@@ -19,8 +19,11 @@ def add(node, *lines):
         node.add("service", "add", *line.split())
 
 
-def ties():
-    return {tie.stem: (tie.definition().role, *tie.definition().members) for tie in ManagedService.all()}
+def services():
+    return {
+        service.stem: (service.definition().role, *service.definition().members)
+        for service in ManagedService.all()
+    }
 
 
 def removal(node, name):
@@ -31,14 +34,14 @@ def test_a_lone_address_is_replaced_and_then_free(node):
     add(node, "--ip 192.0.2.1/24 --role front", "--ip 192.0.2.2/24 --role front")
     assert removal(node, "192.0.2.1")["outcome"] == "not_tied"
     add(node, "--ip 192.0.2.1/24 --role back")
-    assert ties() == {"192.0.2.1": ("front", "192.0.2.2/24"), "192.0.2.1-2": ("back", "192.0.2.1/24")}
+    assert services() == {"192.0.2.1": ("front", "192.0.2.2/24"), "192.0.2.1-2": ("back", "192.0.2.1/24")}
 
 
 def test_a_dropped_unit_is_free(node):
     add(node, "web cache --role shop", "web --role shop --drop cache")
     assert removal(node, "cache")["outcome"] == "not_tied"
     add(node, "cache", "cache")
-    assert ties() == {"cache": ("shop", "web.service"), "cache-2": ("cache", "cache.service")}
+    assert services() == {"cache": ("shop", "web.service"), "cache-2": ("cache", "cache.service")}
     found = removal(node, "cache")
     assert found["members"] == ["cache.service"]
     assert not [path for path in found["files"] if "web.service" in path or "@cache.service" in path]
@@ -46,7 +49,7 @@ def test_a_dropped_unit_is_free(node):
 
 def test_a_lone_unit_is_replaced_by_a_drop(node):
     add(node, "old --role shop", "new --role shop --drop old")
-    assert ties() == {"old": ("shop", "new.service")}
+    assert services() == {"old": ("shop", "new.service")}
 
 
 @pytest.mark.parametrize(

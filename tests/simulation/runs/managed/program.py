@@ -18,9 +18,9 @@ from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.replacement import Package
 from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.wire.fence import Fence
+from tests.simulation.runs.managed.stand_ins import Control, ServiceInspector
+from tests.simulation.runs.managed.threads import Waker
 from tests.simulation.runs.process import Process, current
-from tests.simulation.runs.tied.stand_ins import Control, ServiceInspector
-from tests.simulation.runs.tied.threads import Waker
 
 START_S = 3.5
 """Python on a busy machine. That is longer than the grace of a short lease."""
@@ -142,9 +142,9 @@ class Program:
                 definition=machine.definition,
                 client=client,
                 load_settings=lambda: settings,
-                group=Group(machine.tie, machine.definition, self.waker.wake),
+                group=Group(machine.service, machine.definition, self.waker.wake),
                 upkeep=ServiceInspector(),
-                fences=fences_of(machine.tie) | {Fence.WATCHDOG: WatchdogFence(machine.watchdog)},
+                fences=fences_of(machine.service) | {Fence.WATCHDOG: WatchdogFence(machine.watchdog)},
                 control=self._control,
                 waker=self.waker,
                 notify=self._notify,

@@ -26,7 +26,7 @@ class DiskJob:
         machine = self._machine
         if self.pids or not machine.has_permit or not all(unit.is_active for unit in machine.members):
             return
-        self._registration.enter_context(disk_jobs.registered(machine.tie, "import", ()))
+        self._registration.enter_context(disk_jobs.registered(machine.service, "import", ()))
         self.pids = [self._systemd.new_pid()]
         self._watch_permit(self.pids, float(stop_s))
 

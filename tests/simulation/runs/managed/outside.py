@@ -5,7 +5,7 @@ from signal import SIGKILL
 
 from polity_cli.system.logind import LoginSession
 from polity_cli.units.members.stacks import LABEL
-from tests.simulation.runs.tied.units import STACK, WITH_SESSION
+from tests.simulation.runs.managed.units import STACK, WITH_SESSION
 
 _COMPOSE_UP = "{ argv[]=docker compose -p shop up -d ; ignore_errors=no ; pid=0 ; code=exited ; status=0 }"
 

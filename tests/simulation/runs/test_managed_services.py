@@ -3,11 +3,11 @@
 import pytest
 
 from polity_cli.system.log import logger
+from tests.simulation.runs.managed.deeds import Change, Deed, Removal
+from tests.simulation.runs.managed.units import REQUIRED, Habits
+from tests.simulation.runs.managed_services import Act, Care, Script, draw, draw_care, draw_change, play
 from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs, draw_members
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulation.runs.tied.deeds import Change, Deed, Removal
-from tests.simulation.runs.tied.units import REQUIRED, Habits
-from tests.simulation.runs.ties import Act, Care, Script, draw, draw_care, draw_change, play
 
 CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.RECALL)
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("60",))

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from polity_cli.run.job import Job
 from polity_cli.run.reporter import Reporter
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.tie_run import ServiceRun
+from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
 
 def test_a_node_that_wins_a_seat_at_once_has_no_news_of_a_wait(simulated, caplog):

@@ -11,16 +11,16 @@ from signal import SIGKILL
 from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
+from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.starts import CANCEL
 from polity_cli.units.supervisor.record import Record
-from polity_cli.units.tie import ManagedService, SupervisorCommand
+from tests.simulation.runs.managed.disk_job import DiskJob
+from tests.simulation.runs.managed.judge import MemberJudge
+from tests.simulation.runs.managed.outside import Docker, Logind
+from tests.simulation.runs.managed.program import Program
+from tests.simulation.runs.managed.units import REQUIRED, STACK, TEXTS, WITH_SESSION, is_present
+from tests.simulation.runs.managed.watchdog import Watchdog
 from tests.simulation.runs.process import current
-from tests.simulation.runs.tied.disk_job import DiskJob
-from tests.simulation.runs.tied.judge import MemberJudge
-from tests.simulation.runs.tied.outside import Docker, Logind
-from tests.simulation.runs.tied.program import Program
-from tests.simulation.runs.tied.units import REQUIRED, STACK, TEXTS, WITH_SESSION, is_present
-from tests.simulation.runs.tied.watchdog import Watchdog
 from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import External, Systemd
 
@@ -32,7 +32,7 @@ _POLL_S = 0.05
 """How soon a caller of `systemctl` sees that its jobs have ended."""
 
 
-class _Tie(ManagedService):
+class _Service(ManagedService):
     runtime_folder = ""
     """A real folder, and another one for each node."""
 
@@ -48,8 +48,8 @@ class Machine:
         """Those of the stored line, which the next program reads."""
         bounds = Bounds.of_lease(script.lease_s)
         self.job = Job(ROLE, (), bounds, wait=True, takes_over=True, unit="db.service", health=script.health)
-        self.tie = _Tie("db.service")
-        self.tie.runtime_folder = f"{world.environment.folder}/run-{node}/db"
+        self.service = _Service("db.service")
+        self.service.runtime_folder = f"{world.environment.folder}/run-{node}/db"
         self.change = None
         """The `PendingChange` that the next program reads."""
         self.rollback_s = 0.0
@@ -57,7 +57,7 @@ class Machine:
         self.record = Record(None)
         self.may_run_unmanaged = False
         """Whether an operator has asked for that since the latest `add`, or has been warned of it."""
-        self.is_tied = False
+        self.is_managed = False
         self.has_work = False
         """Whether a member is here. A disk that a person has mounted on a standby does not count."""
         self.has_failed = False
@@ -72,7 +72,7 @@ class Machine:
         self._busy_until_s = 0.0
         self._gone_s = -inf
         self._revives_container = False
-        self.boot(is_tied=False)
+        self.boot(is_managed=False)
 
     @property
     def fence(self):
@@ -88,7 +88,7 @@ class Machine:
 
     @property
     def has_permit(self):
-        return os.path.exists(self.tie.permit)
+        return os.path.exists(self.service.permit)
 
     @property
     def is_at_work(self):
@@ -102,7 +102,7 @@ class Machine:
 
     # Boots and ties
 
-    def boot(self, *, is_tied):
+    def boot(self, *, is_managed):
         def call_at(at_s, act):
             self._net.call_at(at_s, lambda _: act(), node=self.node)
 
@@ -110,7 +110,7 @@ class Machine:
         for name, text in TEXTS.items():
             add = self.systemd.add_mount if is_mount(name) else self.systemd.add_service
             add(name, text)
-        self.supervisor = self.systemd.add_service(self.tie.supervisor)
+        self.supervisor = self.systemd.add_service(self.service.supervisor)
         self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
         self.supervisor.stop_post = self._last_resort
         self.judge = MemberJudge(self._world, self)
@@ -122,8 +122,8 @@ class Machine:
             # Only a manual lock has outlasted the boot. Otherwise the container is a stray.
             self.has_work = self.fence == "manual"
             self.docker.start_container()
-        if is_tied:
-            self.add_tie(adopts=False)
+        if is_managed:
+            self.add_service(adopts=False)
 
     def lose_power(self):
         self._revives_container = bool(self.docker.pid)
@@ -135,34 +135,34 @@ class Machine:
         self.program.kill()
         self.program.on_answer()
         self.watchdog.lose_power()
-        shutil.rmtree(os.path.dirname(self.tie.runtime_folder), ignore_errors=True)
+        shutil.rmtree(os.path.dirname(self.service.runtime_folder), ignore_errors=True)
 
-    def start_untied(self):
+    def start_unmanaged(self):
         self.has_work = True
         for turn, name in enumerate(self.stored_units):
             self.systemd.call_later(turn * _POLL_S, partial(self.systemd.submit, "start", name))
 
-    def add_tie(self, *, adopts):
-        self.is_tied = True
+    def add_service(self, *, adopts):
+        self.is_managed = True
         self.may_run_unmanaged = False
         if self._net.is_up(self.node):
             self.reset_habits()
             self.write_units()
             self.program.shall_adopt = adopts
-            self.systemd.submit("start", self.tie.supervisor)
+            self.systemd.submit("start", self.service.supervisor)
 
-    def remove_tie(self):
-        self.is_tied = False
+    def remove_service(self):
+        self.is_managed = False
         self.systemd.reload({name: [text] for name, text in TEXTS.items()})
-        self.systemd.submit("stop", self.tie.supervisor)
+        self.systemd.submit("stop", self.service.supervisor)
 
     def write_units(self):
         definition = self.definition._replace(units=self.stored_units)
         command = SupervisorCommand.for_add(["polity"], self.job, definition, {}).command
-        texts = {self.tie.supervisor: [unit_texts.supervisor(self.tie, command, [])]}
+        texts = {self.service.supervisor: [unit_texts.supervisor(self.service, command, [])]}
         for name in definition.units:
             state = defaultdict(str, self.systemd.units[name].properties())
-            texts[name] = [TEXTS[name], unit_texts.member(self.tie, definition, name, state)]
+            texts[name] = [TEXTS[name], unit_texts.member(self.service, definition, name, state)]
         self.systemd.reload(texts)
 
     def reset_habits(self):
@@ -259,14 +259,14 @@ class Machine:
     # The supervisor's unit
 
     def _spawn_supervisor(self):
-        os.makedirs(self.tie.runtime_folder, exist_ok=True)
+        os.makedirs(self.service.runtime_folder, exist_ok=True)
         self.program.spawn()
 
     def _last_resort(self, on_done):
         """Do what `last_resort.sh` does, and then remove the RuntimeDirectory=."""
         self.was_restarted = True
         self.program.on_answer()
-        listing = Path(self.tie.members_file)
+        listing = Path(self.service.members_file)
         names = listing.read_text().split() if listing.exists() else []
         kill_at_s = self._net.now_s + self.job.bounds.kill_grace_s
         jobs = []
@@ -280,10 +280,10 @@ class Machine:
             if WITH_SESSION in names:
                 self.logind.signal_all(set(self.logind.workers), SIGKILL)
             self.systemd.submit("stop", "--job-mode=ignore-dependencies", *names)
-            shutil.rmtree(self.tie.runtime_folder)
+            shutil.rmtree(self.service.runtime_folder)
             on_done()
 
         if names and self.has_permit:
-            os.unlink(self.tie.permit)
+            os.unlink(self.service.permit)
             jobs += self.systemd.submit("stop", *names)
         finish()

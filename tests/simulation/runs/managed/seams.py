@@ -16,9 +16,9 @@ from polity_cli.system.stop import Wakeup
 from polity_cli.units.members import cgroup, disk_jobs, engines, login_sessions, stack_watch
 from polity_cli.units.members.address_keeper import AddressKeeper
 from polity_cli.units.members.mounts import Mount
+from tests.simulation.runs.managed import stand_ins
+from tests.simulation.runs.managed import threads as virtual
 from tests.simulation.runs.process import current
-from tests.simulation.runs.tied import stand_ins
-from tests.simulation.runs.tied import threads as virtual
 
 
 def set_up(patch, environment, machines):

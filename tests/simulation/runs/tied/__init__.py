@@ -1,1 +1,0 @@
-"""The machines below the supervisors of `ties.py`, and the judge of their members."""
