@@ -44,7 +44,7 @@ def can_spare_any(roll: VoterSet, nodes: frozenset[str]) -> bool:
     return VoterChange(strike=nodes, keeps_tolerance=True).applied_to(roll) != roll
 
 
-def wish_of(
+def change_for(
     roll: VoterSet, *, answering: dict[str, bytes], gone: frozenset[str], most: int = MOST_VOTERS
 ) -> VoterChange:
     """Return the change that adds all voters that reply, and removes the nodes that are `gone`.

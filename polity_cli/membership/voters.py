@@ -14,7 +14,7 @@ from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
-from polity_cli.consensus.enrolment import VoterChange, wish_of
+from polity_cli.consensus.enrolment import VoterChange, change_for
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
@@ -165,12 +165,12 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     )
 
 
-def plan(wish: VoterChange, found: VoterList) -> VoterSetPlan:
+def plan(change: VoterChange, found: VoterList) -> VoterSetPlan:
     """The effect of a wish. Raises BadInput if the quorum rule does not fit the new number of voters."""
     electorate = found.electorate
-    target = wish.applied_to(electorate.goal)
+    target = change.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
-    present |= {entry.voter for entry in wish.enrol if entry.node in found.spares}  # asked separately
+    present |= {entry.voter for entry in change.enrol if entry.node in found.spares}  # asked separately
     present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
     return VoterSetPlan(
@@ -183,7 +183,7 @@ def plan(wish: VoterChange, found: VoterList) -> VoterSetPlan:
     )
 
 
-def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> VoterChange:
+def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> VoterChange:
     """The wish to enrol these nodes. Raises BadInput and Unfit unless each of them answers as a voter."""
     present = dict(found.present)
     members = {node.name: node for node in session.members()}
@@ -224,7 +224,7 @@ def wish_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> Vot
     return VoterChange(enrol=tuple(enrol))
 
 
-def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> VoterChange:
+def change_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> VoterChange:
     """The wish to remove these nodes from the electorate.
 
     Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
@@ -238,7 +238,7 @@ def wish_to_remove(nodes: Collection[str], found: VoterList, members: Collection
     return VoterChange(strike=names)
 
 
-def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> VoterChange:
+def change_to_replace(session: Session, old: str, new: str, found: VoterList) -> VoterChange:
     """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
     old = known_as(old, [e.node for e in found.electorate.voters])
     members = [node.name for node in session.members()]
@@ -248,13 +248,13 @@ def wish_to_replace(session: Session, old: str, new: str, found: VoterList) -> V
             f"{new} is already a voter, so it cannot replace {old}",
             hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
-    wish = wish_to_add(session, [new], found)
+    change = change_to_add(session, [new], found)
     may_be_repeated = any(e.node == new for e in found.electorate.goal.voters)
-    removal = wish_to_remove([old], found, members if may_be_repeated else ())
-    return wish._replace(strike=removal.strike - {new})
+    removal = change_to_remove([old], found, members if may_be_repeated else ())
+    return change._replace(strike=removal.strike - {new})
 
 
-def wish_to_sync(
+def change_to_sync(
     session: Session, found: VoterList, *, gone: Collection[str], max_voters: int, deadline: Deadline
 ) -> VoterChange:
     """Return the change that adds the tagged members that answer, and removes the nodes `gone`.
@@ -274,13 +274,13 @@ def wish_to_sync(
             break
         with suppress(Unfit):
             asked = voter_list(session, deadline=deadline, awaited=[spare])
-            answering[spare] = wish_to_add(session, [spare], asked).enrol[0].voter
-    return wish_of(mine.goal, answering=answering, gone=frozenset(gone))
+            answering[spare] = change_to_add(session, [spare], asked).enrol[0].voter
+    return change_for(mine.goal, answering=answering, gone=frozenset(gone))
 
 
 def carry_out(
     session: Session,
-    wish: VoterChange,
+    change: VoterChange,
     found: VoterList,
     *,
     deadline: Deadline,
@@ -300,7 +300,7 @@ def carry_out(
         electorate = found.electorate
         target = None
         if not electorate.is_joint:
-            planned = plan(wish, found)
+            planned = plan(change, found)
             target = planned.target
             if planned.lacks and not may_block and not planned.is_empty:
                 if not has_waited:
@@ -314,7 +314,7 @@ def carry_out(
         # Once the next epoch has a record, no proposal of this epoch can take effect.
         in_doubt = outcome.may_take_effect or (in_doubt and outcome.electorate.epoch == electorate.epoch)
         if outcome.verdict in (ReconfigurationVerdict.CHANGED, ReconfigurationVerdict.NOTHING):
-            if wish.applied_to(outcome.electorate.current) == outcome.electorate.current:
+            if change.applied_to(outcome.electorate.current) == outcome.electorate.current:
                 return Changed(outcome.electorate, carried)
         elif outcome.verdict is not ReconfigurationVerdict.OVERTAKEN:
             raise error_of_change(outcome, in_doubt=in_doubt)

@@ -148,8 +148,8 @@ class NodeReadiness:
             if not any(row.node == session.node and (row.answers or row.set_back) for row in found.voters):
                 # Nodes that are set up at once keep each other's hooks busy.
                 raise NoQuorum("this node's voter has not answered in time", hint="run this command again")
-            wish = voters.wish_to_add(session, [session.node], found)
-            voters.carry_out(session, wish, found, deadline=self._deadline)
+            change = voters.change_to_add(session, [session.node], found)
+            voters.carry_out(session, change, found, deadline=self._deadline)
             found = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
         elif found.spare < 0:
             raise NoQuorum(

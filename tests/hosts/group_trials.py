@@ -116,8 +116,8 @@ class ManagedGroup:
                 if step.end is not None:
                     return step.end.why
                 self._progress = step.progress
-                self.group.apply(step.wish, {})
-            if step.wish.crashed:
+                self.group.apply(step.request, {})
+            if step.request.crashed:
                 self.causes.append(step.warning.partition(". Starting")[0])
             is_up = not facts.snapshot.why_not_up
             if self.ups[-1:] != [is_up] or started_s != facts.snapshot.latest_s("ActiveEnter"):

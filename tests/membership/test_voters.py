@@ -25,16 +25,16 @@ def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -
     cluster.kill("n5")
     one, two = (cluster.session(f"n{n}") for n in (3, 4))
     first, second = (voters.voter_list(it, deadline=Deadline(5)) for it in (one, two))
-    wishes = [voters.wish_to_remove([name], first) for name in ("n1", "n2")]
-    assert [voters.plan(wish, first).lacks for wish in wishes] == [0, 0]
-    assert voters.carry_out(one, wishes[0], first, deadline=Deadline(20)).electorate.epoch == 3
+    voter_changes = [voters.change_to_remove([name], first) for name in ("n1", "n2")]
+    assert [voters.plan(voter_change, first).lacks for voter_change in voter_changes] == [0, 0]
+    assert voters.carry_out(one, voter_changes[0], first, deadline=Deadline(20)).electorate.epoch == 3
     with pytest.raises(Unfit, match="3 voters, of which 2 are reachable"):
-        voters.carry_out(two, wishes[1], second, deadline=Deadline(20))
+        voters.carry_out(two, voter_changes[1], second, deadline=Deadline(20))
     assert {cluster.ledger(f"n{n}").me().epoch for n in (2, 3, 4)} == {3}
     # `may_block` overrides the refusal.
     found = voters.voter_list(two, deadline=Deadline(5))
     with pytest.raises(OutcomeUnknown):
-        voters.carry_out(two, wishes[1], found, deadline=Deadline(5), may_block=True)
+        voters.carry_out(two, voter_changes[1], found, deadline=Deadline(5), may_block=True)
 
 
 @pytest.mark.parametrize("asks", [6, 10])
@@ -43,8 +43,8 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks)
     it = cluster.session("n1")
     cluster.down.update({"n2", "n3", "n4"})
     found = voters.voter_list(it, deadline=Deadline(5))
-    wish = voters.wish_to_remove(["n5"], found)
-    assert voters.plan(wish, found).lacks
+    voter_change = voters.change_to_remove(["n5"], found)
+    assert voters.plan(voter_change, found).lacks
     asked = 0
 
     def on_ask(message: m.Query) -> None:
@@ -54,7 +54,7 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks)
             cluster.down.clear()
 
     cluster.on_ask = on_ask
-    assert voters.carry_out(it, wish, found, deadline=Deadline(20)).electorate.epoch == 3
+    assert voters.carry_out(it, voter_change, found, deadline=Deadline(20)).electorate.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
@@ -70,9 +70,9 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
-    wish = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),))
+    voter_change = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the voter list was changed"):
-        voters.carry_out(it, wish, found, deadline=Deadline(8))
+        voters.carry_out(it, voter_change, found, deadline=Deadline(8))
 
 
 def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
@@ -90,12 +90,12 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     cluster.down.add("n4")
     first = cluster.session("n1")
     found = voters.voter_list(first, deadline=Deadline(5))
-    voters.carry_out(first, voters.wish_to_remove(["n4"], found), found, deadline=Deadline(20))
+    voters.carry_out(first, voters.change_to_remove(["n4"], found), found, deadline=Deadline(20))
     cluster.down = {"n1", "n2", "n3"}
     late = cluster.session("n4")
     found = voters.voter_list(late, deadline=Deadline(5))
     with pytest.raises(NoQuorum):
-        voters.carry_out(late, voters.wish_to_add(late, ["n4"], found), found, deadline=Deadline(3))
+        voters.carry_out(late, voters.change_to_add(late, ["n4"], found), found, deadline=Deadline(3))
     cluster.down.clear()
     changed = voters.carry_out(
         late, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
@@ -110,9 +110,9 @@ def test_a_voter_cannot_replace_another_one(simulated) -> None:
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
     with pytest.raises(BadInput, match="n2 is already a voter"):
-        voters.wish_to_replace(it, "n3", "n2", found)
-    wish = voters.wish_to_replace(it, "N3", "N4", found)  # as people may type them
-    assert {e.node for e in voters.plan(wish, found).target.voters} == {"n1", "n2", "n4"}
+        voters.change_to_replace(it, "n3", "n2", found)
+    voter_change = voters.change_to_replace(it, "N3", "N4", found)  # as people may type them
+    assert {e.node for e in voters.plan(voter_change, found).target.voters} == {"n1", "n2", "n4"}
 
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
@@ -147,9 +147,9 @@ def test_a_change_that_has_taken_effect_can_be_repeated(simulated) -> None:
     it = simulated(3, 4).session("n1")
     for _ in range(2):
         found = voters.voter_list(it, deadline=Deadline(5))
-        wish = voters.wish_to_replace(it, "n3", "n4", found)
-        changed = voters.carry_out(it, wish, found, deadline=Deadline(30))
+        voter_change = voters.change_to_replace(it, "n3", "n4", found)
+        changed = voters.carry_out(it, voter_change, found, deadline=Deadline(30))
         assert {e.node for e in changed.electorate.voters} == {"n1", "n2", "n4"}
-    assert voters.plan(voters.wish_to_remove(["n3"], found, ["n3"]), found).is_empty
+    assert voters.plan(voters.change_to_remove(["n3"], found, ["n3"]), found).is_empty
     with pytest.raises(BadInput, match="n9 is not on the voter list"):
-        voters.wish_to_replace(it, "n9", "n4", found)
+        voters.change_to_replace(it, "n9", "n4", found)

@@ -93,8 +93,8 @@ def test_a_record_outlasts_all_its_voters(simulated):
     run(cluster, SERVICE)
     session = cluster.session("n1")
     found = voters.voter_list(session, deadline=Deadline(10))
-    wish = voters.wish_to_add(session, ["n2"], found)._replace(strike=frozenset({"n1"}))
-    voters.carry_out(session, wish, found, deadline=Deadline(30))
+    voter_change = voters.change_to_add(session, ["n2"], found)._replace(strike=frozenset({"n1"}))
+    voters.carry_out(session, voter_change, found, deadline=Deadline(30))
     cluster.kill("n1")
     assert recorded(cluster) == RoleUse(Kind.SERVICE)
 

@@ -16,7 +16,7 @@ from itertools import combinations
 
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Enrolled, first_record
-from polity_cli.consensus.enrolment import wish_of
+from polity_cli.consensus.enrolment import change_for
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.membership import policy, readiness
 from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, nodes_of
@@ -31,7 +31,7 @@ def released_policy(facts, settings):
     gone = {node for node, absence in facts.absent.items() if absence.seconds >= limits[absence.status]}
     eligible = set(facts.candidates) - (facts.drained - nodes_of(facts.voters))
     answering = {node: voter for node, voter in facts.responding.items() if node in eligible}
-    change = wish_of(facts.voters, answering=answering, gone=frozenset(gone - facts.drained))
+    change = change_for(facts.voters, answering=answering, gone=frozenset(gone - facts.drained))
     change = change._replace(keeps_tolerance=True)
     return None if change.applied_to(facts.voters) == facts.voters else change
 

@@ -34,12 +34,12 @@ def test_a_client_mounts_nothing_under_a_pin(socket, started):
     service = unit("db.service", tried_s=20, ConditionResult="no", TriggeredBy="db.socket")
     snapshot = look_at([unit("srv.mount"), service], [unit("db.socket", socket)])
     progress = starts.StartProgress.all_due(snapshot.definition.units, 10)
-    assert starts.next_pinned_step(progress, snapshot, 21).wish.starts == started
+    assert starts.next_pinned_step(progress, snapshot, 21).request.starts == started
 
 
 def test_a_start_between_the_look_and_the_decision_is_no_failure():
     asked = step_after(starts.StartProgress.all_due(["db.service"], 10), look_at([unit("db.service")]), 12)
-    assert asked.wish.starts == (Start("db.service"),)
+    assert asked.request.starts == (Start("db.service"),)
     assert step_after(asked.progress, look_at([unit("db.service", "active", 11)]), 13).end is None
 
 

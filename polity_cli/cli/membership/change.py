@@ -49,8 +49,8 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
     """
     with open_invocation("voters add", options) as invocation:
         status = _ask_voters(invocation, awaited=nodes)
-        wish = voters.wish_to_add(invocation.session, nodes, status)
-        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+        change = voters.change_to_add(invocation.session, nodes, status)
+        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters remove n5")
@@ -66,8 +66,8 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
     with open_invocation("voters remove", options) as invocation:
         status = _ask_voters(invocation)
         members = [member.name for member in invocation.session.members()]
-        wish = voters.wish_to_remove(nodes, status, members)
-        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+        change = voters.change_to_remove(nodes, status, members)
+        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters replace n3 n6")
@@ -83,8 +83,8 @@ def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, o
     new = by or node
     with open_invocation("voters replace", options) as invocation:
         status = _ask_voters(invocation, awaited=(new,))
-        wish = voters.wish_to_replace(invocation.session, node, new, status)
-        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+        change = voters.change_to_replace(invocation.session, node, new, status)
+        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters rule --min-votes 2")
@@ -107,8 +107,8 @@ def rule(
         raise click.UsageError("specify --percent, --min-votes or both", ctx=click.get_current_context())
     with open_invocation("voters rule", options) as invocation:
         status = _ask_voters(invocation)
-        wish = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
-        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+        change = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
+        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters sync --dry-run")
@@ -125,14 +125,14 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
         status = _ask_voters(invocation)
         names = [voter.node for voter in status.electorate.voters]
         gone = nodes_that_left(invocation.session, names, invocation.settings.state_dir)
-        wish = voters.wish_to_sync(
+        change = voters.change_to_sync(
             invocation.session,
             status,
             gone=gone,
             max_voters=invocation.settings.reconcile.max_voters,
             deadline=invocation.deadline,
         )
-        return invocation.report(_change(invocation, wish, status, dry_run, even_if_it_blocks))
+        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterList:
@@ -145,17 +145,17 @@ def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> Vot
 
 
 def _change(
-    invocation: Invocation, wish: VoterChange, status: VoterList, dry_run: bool, may_block: bool
+    invocation: Invocation, change: VoterChange, status: VoterList, dry_run: bool, may_block: bool
 ) -> Answer:
     """Change the electorate, or with `dry_run` only describe the change."""
-    plan = voters.plan(wish, status)
+    plan = voters.plan(change, status)
     if dry_run:
         return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
     session = invocation.session
     retry = invocation.options.wait
     changed = invocation.with_retries(
         lambda: voters.carry_out(
-            session, wish, status, deadline=invocation.deadline, retry=retry, may_block=may_block
+            session, change, status, deadline=invocation.deadline, retry=retry, may_block=may_block
         )
     )
     electorate = changed.electorate

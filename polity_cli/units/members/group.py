@@ -39,9 +39,9 @@ _SILENT_S = 30.0
 
 
 class _MemberFinding(NamedTuple):
-    """What the thread has seen after `request` was made."""
+    """What the thread has seen after `refresh` was made."""
 
-    request: Stop | None = None
+    refresh: Stop | None = None
     snapshot: UnitSnapshot | None = None
     patrol: StandbySnapshot | None = None
     cleared: str = ""
@@ -50,10 +50,10 @@ class _MemberFinding(NamedTuple):
 class _ResourceGoalPeriod:
     """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
 
-    def __init__(self, wish: ResourceRequest) -> None:
-        self.wish = wish
+    def __init__(self, request: ResourceRequest) -> None:
+        self.request = request
         self.over = Stop()
-        self.request = Stop(self.over)
+        self.refresh = Stop(self.over)
         """Is set, and replaced, whenever the supervisor asks for something."""
         self.starts: deque[Start] = deque()
         self.turns: frozenset[str] | None = None
@@ -103,12 +103,12 @@ class Group:
         finding = shift.finding
         now_s = monotonic()
         return MemberFacts(
-            duty=shift.wish.duty,
+            duty=shift.request.duty,
             now_s=now_s,
             snapshot=finding.snapshot,
             patrol=finding.patrol,
             stop=stop,
-            is_current=finding.snapshot is not None and finding.request is shift.request,
+            is_current=finding.snapshot is not None and finding.refresh is shift.refresh,
             is_silent=now_s > shift.asked_s + _SILENT_S,
             are_addresses_set=self.addresses.is_set,
             cleared=finding.cleared,
@@ -116,32 +116,32 @@ class Group:
             restarts=self._restarts.counts(),
         )
 
-    def apply(self, wish: ResourceRequest, environment: Mapping[str, str]) -> None:
+    def apply(self, request: ResourceRequest, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
-        if wish.duty is not self._shift.wish.duty:
-            self._begin_shift(wish)
+        if request.duty is not self._shift.request.duty:
+            self._begin_shift(request)
         shift = self._shift
-        if wish.duty is ResourceGoal.RUN and wish.blocks_starts != shift.blocks_starts:
-            self._set_permit(environment, blocks_starts=wish.blocks_starts)
-        has_new_remains = wish.remains not in ("", shift.wish.remains)
-        if wish.turns is not None:
-            shift.wish = wish
-            self._set_turns(shift, wish.turns)
-        if wish.crashed:
-            self._restarts.add(wish.crashed)
-        shift.starts.extend(wish.starts)
-        if wish.starts or wish.looks_again or has_new_remains:
+        if request.duty is ResourceGoal.RUN and request.blocks_starts != shift.blocks_starts:
+            self._set_permit(environment, blocks_starts=request.blocks_starts)
+        has_new_remains = request.remains not in ("", shift.request.remains)
+        if request.turns is not None:
+            shift.request = request
+            self._set_turns(shift, request.turns)
+        if request.crashed:
+            self._restarts.add(request.crashed)
+        shift.starts.extend(request.starts)
+        if request.starts or request.looks_again or has_new_remains:
             self.look_again()
-        if shift.removal is not None and wish.kills:
+        if shift.removal is not None and request.kills:
             shift.removal.kill()
-        elif shift.removal is not None and wish.hurries:
+        elif shift.removal is not None and request.hurries:
             shift.removal.hurry()
 
     def look_again(self) -> None:
         """Let no snapshot count as current that has begun before this call."""
         shift = self._shift
-        earlier = shift.request
-        shift.request = Stop(shift.over)
+        earlier = shift.refresh
+        shift.refresh = Stop(shift.over)
         earlier.set()
 
     def tidy_up(self) -> None:
@@ -165,20 +165,20 @@ class Group:
             else:
                 os.unlink(self._service.stopped_file)
 
-    def _begin_shift(self, wish: ResourceRequest) -> None:
-        if wish.duty is ResourceGoal.RUN:
+    def _begin_shift(self, request: ResourceRequest) -> None:
+        if request.duty is ResourceGoal.RUN:
             self._prepare_term()
         earlier = self._shift
-        self._shift = _ResourceGoalPeriod(wish)
+        self._shift = _ResourceGoalPeriod(request)
         earlier.over.set()
         if earlier.removal is not None:
             earlier.removal.close()
-        if wish.duty in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
+        if request.duty in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
             _unlink(self._service.members_file)
-        if wish.duty is ResourceGoal.LET_GO:
+        if request.duty is ResourceGoal.LET_GO:
             self.addresses.leave()
-        if wish.duty is ResourceGoal.STOP:
-            self._begin_stop(self._shift, earlier.wish.since_s)
+        if request.duty is ResourceGoal.STOP:
+            self._begin_stop(self._shift, earlier.request.since_s)
 
     def _begin_stop(self, shift: _ResourceGoalPeriod, since_s: float) -> None:
         def note_last_states(states: Mapping[str, systemd.State]) -> None:
@@ -191,9 +191,9 @@ class Group:
         shift.removal = Removal(
             self._members,
             self._wait_for_starts,
-            is_sick=shift.wish.is_sick,
-            default_timeout_s=shift.wish.default_timeout_s,
-            failed_units=shift.wish.failed_units,
+            is_sick=shift.request.is_sick,
+            default_timeout_s=shift.request.default_timeout_s,
+            failed_units=shift.request.failed_units,
             on_first_states=note_last_states if ends_term else None,
         )
         shift.removal.gone.add_done_callback(self._wake)
@@ -242,10 +242,10 @@ class Group:
     def _serve(self) -> None:
         while True:
             shift = self._shift
-            if shift.wish.duty is ResourceGoal.RUN:
+            if shift.request.duty is ResourceGoal.RUN:
                 self._snapshots = SnapshotReader(self._members, self._watcher)
                 self._keep_looking(shift, partial(self._look_at_work, shift))
-            elif shift.wish.duty is ResourceGoal.PATROL:
+            elif shift.request.duty is ResourceGoal.PATROL:
                 self._members.reset_failed()
                 self._keep_looking(shift, partial(self._patrol, shift))
             else:
@@ -253,14 +253,14 @@ class Group:
 
     def _keep_looking(self, shift: _ResourceGoalPeriod, read: Callable[[], _MemberFinding]) -> None:
         while not shift.over.is_set():
-            request = shift.request
+            refresh = shift.refresh
             shift.asked_s = min(shift.asked_s, monotonic())
             while shift.starts:
                 self._start(shift, shift.starts.popleft())
-            if request is not shift.finding.request:
+            if refresh is not shift.finding.refresh:
                 self._watcher.wake()
             try:
-                finding = read()._replace(request=request)
+                finding = read()._replace(refresh=refresh)
             except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
                 logger.debug(
                     "%s: cannot read the state of the units: %s", self._members.definition.role, error
@@ -270,7 +270,7 @@ class Group:
                 if finding != shift.finding:
                     shift.finding = finding
                     self._wake()
-            self._watcher.wait(request)
+            self._watcher.wait(refresh)
 
     def _start(self, shift: _ResourceGoalPeriod, start: Start) -> None:
         logger.debug("%s: asking systemd for a %s", start.unit, start.words[0])
@@ -287,8 +287,8 @@ class Group:
             shift.refusals[start.unit] = str(error)
 
     def _look_at_work(self, shift: _ResourceGoalPeriod) -> _MemberFinding:
-        snapshot = self._snapshots.look(shift.wish.since_s)
-        unit = shift.wish.remains
+        snapshot = self._snapshots.look(shift.request.since_s)
+        unit = shift.request.remains
         if unit and snapshot.has_crashed(unit) and self._members.end_remains(unit, snapshot.states[unit]):
             return _MemberFinding(snapshot=snapshot, cleared=unit)
         return _MemberFinding(snapshot=snapshot)

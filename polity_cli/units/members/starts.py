@@ -92,7 +92,7 @@ class StartProgress(NamedTuple):
 
 class StartStep(NamedTuple):
     progress: StartProgress
-    wish: ResourceRequest = ResourceRequest(ResourceGoal.RUN)
+    request: ResourceRequest = ResourceRequest(ResourceGoal.RUN)
     end: UnitVerdict | None = None
     """Why the term must end."""
     warning: str = ""
@@ -101,7 +101,7 @@ class StartStep(NamedTuple):
 def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Return what to do after a current snapshot, without a pin."""
     step = _accept(_end_deferrals(progress, snapshot), snapshot)
-    if not step.wish.starts:
+    if not step.request.starts:
         step = _judge(step.progress, snapshot, facts)
     due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(snapshot.states[unit])]
     return _with_turns(step, snapshot, but=due)
@@ -144,7 +144,7 @@ def _stopped_services(progress: StartProgress, snapshot: UnitSnapshot) -> list[s
 
 def _with_turns(step: StartStep, snapshot: UnitSnapshot, but: Iterable[str] = ()) -> StartStep:
     harmless = frozenset(unit for unit in snapshot.definition.units if not snapshot.services_below(unit))
-    return step._replace(wish=step.wish._replace(turns=harmless.difference(but)))
+    return step._replace(request=step.request._replace(turns=harmless.difference(but)))
 
 
 def _starting(progress: StartProgress, start: Start, since_s: float) -> StartStep:
@@ -274,13 +274,13 @@ def _after(
     if count >= limit:
         return StartStep(progress, end=_with_count(verdict, count))
     warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
-    wish = ResourceRequest(ResourceGoal.RUN, crashed=unit, looks_again=True)
+    request = ResourceRequest(ResourceGoal.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
         leaders = [leader for leader in progress.marks if is_up(snapshot.states[leader])]
         missing = [start for leader in leaders for start in _missing_followers(leader, snapshot)]
-        return StartStep(progress, wish._replace(starts=tuple(missing)), warning=warning)
+        return StartStep(progress, request._replace(starts=tuple(missing)), warning=warning)
     stage = Stage.CRASHED if snapshot.has_crashed(unit) else Stage.DUE
-    return StartStep(progress.marked(unit, stage, facts.now_s), wish, warning=warning)
+    return StartStep(progress.marked(unit, stage, facts.now_s), request, warning=warning)
 
 
 def _with_count(verdict: UnitVerdict, count: int) -> UnitVerdict:
@@ -326,7 +326,7 @@ def next_pinned_step(
     if progress.is_preparing_pin:
         return _with_turns(_prepare_pin(step, snapshot), snapshot)
     for unit in progress.with_stage(Stage.DUE):
-        if not step.wish.starts:
+        if not step.request.starts:
             step = _complete_start(unit, step.progress, snapshot, now_s)
     return _with_turns(step, snapshot)
 
@@ -352,8 +352,8 @@ def _prepare_pin(step: StartStep, snapshot: UnitSnapshot) -> StartStep:
         names.update(snapshot.followers_of(server))
     queued = [name for name, state in snapshot.states.items() if is_down(state) and state["Job"]]
     cancellations = [Start(name, CANCEL) for name in queued if name in names]
-    wish = ResourceRequest(ResourceGoal.RUN, starts=tuple(cancellations))
-    return StartStep(progress._replace(is_preparing_pin=bool(cancellations)), wish)
+    request = ResourceRequest(ResourceGoal.RUN, starts=tuple(cancellations))
+    return StartStep(progress._replace(is_preparing_pin=bool(cancellations)), request)
 
 
 def _start_wanted(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:

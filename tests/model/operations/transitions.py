@@ -170,11 +170,11 @@ class Transitions:
     ) -> Callable[[Randomness], ProposerStep[Proposer]]:
         spec = self.ops[op]
         claim = self.claim_of(op)
-        wish = VoterChange(
+        order = VoterChange(
             spec.purpose, ROLE, spec.node, claim, spec.holder, spec.term, slot=spec.slot, to=spec.to
         )
         return lambda rng: proposer.start(
-            wish, self.electorate, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
+            order, self.electorate, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
         )
 
     # An operation goes on.

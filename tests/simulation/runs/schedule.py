@@ -418,7 +418,7 @@ def _replace_voters(session: Session, by: tuple[str, ...]) -> None:
     found = voters.voter_list(session, deadline=Deadline(_CHANGE_S))
     before = {entry.node for entry in found.electorate.voters}
     new, gone = sorted(set(by) - before), sorted(before - set(by))
-    policy = voters.wish_to_add(session, new, found) if new else voters.wish_to_remove(gone, found)
+    policy = voters.change_to_add(session, new, found) if new else voters.change_to_remove(gone, found)
     voters.carry_out(session, policy._replace(strike=frozenset(gone)), found, deadline=Deadline(_CHANGE_S))
 
 

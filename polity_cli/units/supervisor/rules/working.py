@@ -131,10 +131,10 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
             state.progress, facts.members.snapshot, facts.members.now_s, blocks_starts=state.blocks_starts
         )
     if state.blocks_starts or step.progress.is_preparing_pin:
-        step = step._replace(wish=step.wish._replace(blocks_starts=True, looks_again=begins_block))
+        step = step._replace(request=step.request._replace(blocks_starts=True, looks_again=begins_block))
     if _may_unpin(role, lock) and facts.timers.wanted != timers:
         # An older snapshot could still show a unit that an operator stopped during the pin as running.
-        step = step._replace(wish=step.wish._replace(looks_again=True))
+        step = step._replace(request=step.request._replace(looks_again=True))
     # Only a snapshot from after the block proves that no service has started.
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block)
     if lock.tenure.is_pinned:
@@ -190,7 +190,7 @@ def _working(
         state,
         showing,
         timers,
-        members=step.wish._replace(since_s=since_s) if has_permit else ResourceRequest(),
+        members=step.request._replace(since_s=since_s) if has_permit else ResourceRequest(),
         checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
         remarks=(LogLine(WARNING, step.warning),) if step.warning else (),
     )
@@ -206,7 +206,7 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
     snapshot = facts.members.snapshot
     if snapshot is None:
         return earlier
-    asked_s = facts.members.now_s if step.wish.starts else 0.0
+    asked_s = facts.members.now_s if step.request.starts else 0.0
     started_s = max(earlier.started_s, asked_s, snapshot.latest_s("Condition", "ActiveEnter"))
     # A restart begins with a stop, during which the checks fail already.
     changed_s = max(earlier.changed_s, started_s, snapshot.latest_s("ActiveExit"))
@@ -272,8 +272,8 @@ def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
 
 def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
     """Handle a pending request, but not during a start that the next program would not know about."""
-    wish = decision.members
-    if facts.pending is None or not facts.members.is_current or wish.starts or wish.looks_again:
+    request = decision.members
+    if facts.pending is None or not facts.members.is_current or request.starts or request.looks_again:
         return decision
     state = decision.state
     if state.progress.is_preparing_pin:

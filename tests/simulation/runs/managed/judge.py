@@ -93,7 +93,7 @@ class MemberJudge:
             self._check_up()
             self._check_order()
             self._check_timer()
-            self._check_wishes()
+            self._check_requested_changes()
             self._check_container()
         else:
             self._lasted_s.clear()
@@ -261,7 +261,7 @@ class MemberJudge:
             self._wanted.clear()
             self._was_pinned = self._report.is_pinned
 
-    def _check_wishes(self):
+    def _check_requested_changes(self):
         self._follow_pin()
         machine = self._machine
         phase = self._report.phase
