@@ -16,7 +16,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import starts, unit_watcher
-from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
+from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.members import Members
 

@@ -8,7 +8,7 @@ from polity_cli.run import work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.units.fences import watchdog
-from polity_cli.units.members.duty import StopFacts
+from polity_cli.units.members.goals import StopFacts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import BackgroundTask
 from polity_cli.units.supervisor.rules.facts import Facts

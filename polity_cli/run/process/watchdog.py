@@ -109,7 +109,7 @@ class Assignment(NamedTuple):
         return [*self.resign, "--term", term, "--", self.role]
 
 
-def serve(duty: Assignment, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
+def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int] = ()) -> NoReturn:
     """Supervise the command of the runner, which is the parent of this process, and exit.
 
     `mask` are the signals that were blocked when polity was started.
@@ -121,36 +121,36 @@ def serve(duty: Assignment, orders: int, events: int, mask: Collection[int] = ()
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-    os.environ.update(duty.environment)
+    os.environ.update(assignment.environment)
     processes.adopt_orphans()
-    watchdog = _CommandWatchdog(duty, orders, events, ignored)
+    watchdog = _CommandWatchdog(assignment, orders, events, ignored)
     watchdog.serve()
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
     elif watchdog.is_orphan and watchdog.term:
-        _give_back(duty, watchdog.term, ignored)
+        _give_back(assignment, watchdog.term, ignored)
     os._exit(0)
 
 
-def _give_back(duty: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
+def _give_back(assignment: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
     """Replace this process with the command that releases the role.
 
     It inherits the locks, so that no other run of the role starts on this node until it has finished.
     """
-    for lock in duty.locks:
+    for lock in assignment.locks:
         os.set_inheritable(lock, True)
     with suppress(OSError):  # stdout or stderr may be closed
         os.close(1)  # stdout belongs to the command
         os.dup2(2, 1)
     restore_signals(ignored)
-    os.execv(duty.resign[0], duty.give_back(term))
+    os.execv(assignment.resign[0], assignment.give_back(term))
 
 
 class _CommandWatchdog:
     """Serves one runner and starts one command, which inherits neither `orders` nor `events`."""
 
-    def __init__(self, duty: Assignment, orders: int, events: int, ignored: Collection[int]) -> None:
-        self._duty = duty
+    def __init__(self, assignment: Assignment, orders: int, events: int, ignored: Collection[int]) -> None:
+        self._assignment = assignment
         self._orders = orders
         self._events = events
         self._ignored = ignored
@@ -169,7 +169,7 @@ class _CommandWatchdog:
     def serve(self) -> None:
         """Start the command, let it run, stop its remaining processes, and wait until the runner is done."""
         if self._may_start():
-            with showing_command(self._duty.lock_name, int(self.term)):
+            with showing_command(self._assignment.lock_name, int(self.term)):
                 status = self._supervise()
             if status is not None:
                 self._report(WatchdogEvent.ENDED, status)
@@ -183,7 +183,7 @@ class _CommandWatchdog:
             return None
         self._let_run(command)
         ended_by_itself = command.has_ended() and not command.was_asked_to_end
-        if ended_by_itself and self._duty.linger_s:
+        if ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
             self._end(command, names_rest=False)
         else:
@@ -213,7 +213,7 @@ class _CommandWatchdog:
 
     def _start(self) -> RunningCommand | None:
         try:
-            command = launch(self._duty.argv, self._ignored, self._duty.stop_signal)
+            command = launch(self._assignment.argv, self._ignored, self._assignment.stop_signal)
         except OSError as error:
             self._report(WatchdogEvent.FAILED, error.errno)
             return None
@@ -235,7 +235,7 @@ class _CommandWatchdog:
     def _let_children_finish(self, command: RunningCommand) -> None:
         """Return when the processes that the command has left behind have ended, or must be stopped now."""
         started_s = boottime_s()
-        until_s = started_s + self._duty.linger_s
+        until_s = started_s + self._assignment.linger_s
         while running := command.running():
             names = processes.describe(running[:_MOST_NAMED])  # before a signal ends them
             now_s = boottime_s()
@@ -260,8 +260,8 @@ class _CommandWatchdog:
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
-        kill_at_s = min(started_s, self._deadline_s) + self._duty.kill_grace_s
-        ask_at_s = started_s + min(_LAST_WORDS_S, self._duty.kill_grace_s / 2) if names_rest else 0.0
+        kill_at_s = min(started_s, self._deadline_s) + self._assignment.kill_grace_s
+        ask_at_s = started_s + min(_LAST_WORDS_S, self._assignment.kill_grace_s / 2) if names_rest else 0.0
         was_asked = False
         while not self._is_done:
             running, search_s = _search(command)
@@ -277,7 +277,7 @@ class _CommandWatchdog:
             elif not was_asked:
                 if names_rest:
                     self._report(WatchdogEvent.LEFT, processes.describe(running[:_MOST_NAMED]))
-                command.ask_to_end(self._duty.kill_grace_s)
+                command.ask_to_end(self._assignment.kill_grace_s)
                 was_asked = True
             self._wait_for_end(command, pause_s)
         hand_terminal(command.pid, self._runner_group)

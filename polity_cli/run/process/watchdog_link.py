@@ -24,14 +24,14 @@ class WatchdogLink:
         self.pid = 0
         self.orders = -1
         self.events = -1
-        self._duty: watchdog.Assignment | None = None
+        self._assignment: watchdog.Assignment | None = None
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
-        duty = duty_of(job, node, lock)
-        if duty != self._duty or self._is_in_state(os.WEXITED | os.WSTOPPED):
+        assignment = assignment_of(job, node, lock)
+        if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
-            self._fork(duty)
+            self._fork(assignment)
 
     def order(self, line: str) -> None:
         """Send an order. A watchdog that is dead or frozen misses it."""
@@ -52,7 +52,7 @@ class WatchdogLink:
             os.close(self.events)
             self.wait()
             self.pid = 0
-            self._duty = None
+            self._assignment = None
 
     def wait(self) -> None:
         """Wait until the watchdog has exited."""
@@ -66,7 +66,7 @@ class WatchdogLink:
         except ChildProcessError:  # if SIGCHLD is ignored, the kernel reaps children at once
             return True
 
-    def _fork(self, duty: watchdog.Assignment) -> None:
+    def _fork(self, assignment: watchdog.Assignment) -> None:
         with ExitStack() as watchdogs_ends, ExitStack() as own_ends:
             orders_r, orders_w = os.pipe()
             watchdogs_ends.callback(os.close, orders_r)
@@ -74,14 +74,14 @@ class WatchdogLink:
             events_r, events_w = os.pipe()
             watchdogs_ends.callback(os.close, events_w)
             own_ends.callback(os.close, events_r)
-            serve = partial(watchdog.serve, duty, orders_r, events_w)
-            pid = fork(serve, {orders_r, events_w, *duty.locks}, drop=orders_w)
+            serve = partial(watchdog.serve, assignment, orders_r, events_w)
+            pid = fork(serve, {orders_r, events_w, *assignment.locks}, drop=orders_w)
             os.set_blocking(orders_w, False)  # a frozen watchdog does not read
             own_ends.pop_all()  # they are closed only after a failure
         self.pid = pid
         self.orders = orders_w
         self.events = events_r
-        self._duty = duty
+        self._assignment = assignment
 
 
 def environment_of(job: Job, node: str) -> dict[str, str]:
@@ -95,7 +95,7 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
     }
 
 
-def duty_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
+def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
     resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options]
     return watchdog.Assignment(

@@ -24,7 +24,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start, StopFacts
+from polity_cli.units.members.goals import MemberFacts, ResourceGoal, ResourceRequest, Start, StopFacts
 from polity_cli.units.members.members import UNCHECKED, Members
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
@@ -103,7 +103,7 @@ class Group:
         finding = shift.finding
         now_s = monotonic()
         return MemberFacts(
-            duty=shift.request.duty,
+            goal=shift.request.goal,
             now_s=now_s,
             snapshot=finding.snapshot,
             patrol=finding.patrol,
@@ -118,10 +118,10 @@ class Group:
 
     def apply(self, request: ResourceRequest, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
-        if request.duty is not self._shift.request.duty:
+        if request.goal is not self._shift.request.goal:
             self._begin_shift(request)
         shift = self._shift
-        if request.duty is ResourceGoal.RUN and request.blocks_starts != shift.blocks_starts:
+        if request.goal is ResourceGoal.RUN and request.blocks_starts != shift.blocks_starts:
             self._set_permit(environment, blocks_starts=request.blocks_starts)
         has_new_remains = request.remains not in ("", shift.request.remains)
         if request.turns is not None:
@@ -166,18 +166,18 @@ class Group:
                 os.unlink(self._service.stopped_file)
 
     def _begin_shift(self, request: ResourceRequest) -> None:
-        if request.duty is ResourceGoal.RUN:
+        if request.goal is ResourceGoal.RUN:
             self._prepare_term()
         earlier = self._shift
         self._shift = _ResourceGoalPeriod(request)
         earlier.over.set()
         if earlier.removal is not None:
             earlier.removal.close()
-        if request.duty in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
+        if request.goal in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
             _unlink(self._service.members_file)
-        if request.duty is ResourceGoal.LET_GO:
+        if request.goal is ResourceGoal.LET_GO:
             self.addresses.leave()
-        if request.duty is ResourceGoal.STOP:
+        if request.goal is ResourceGoal.STOP:
             self._begin_stop(self._shift, earlier.request.since_s)
 
     def _begin_stop(self, shift: _ResourceGoalPeriod, since_s: float) -> None:
@@ -242,10 +242,10 @@ class Group:
     def _serve(self) -> None:
         while True:
             shift = self._shift
-            if shift.request.duty is ResourceGoal.RUN:
+            if shift.request.goal is ResourceGoal.RUN:
                 self._snapshots = SnapshotReader(self._members, self._watcher)
                 self._keep_looking(shift, partial(self._look_at_work, shift))
-            elif shift.request.duty is ResourceGoal.PATROL:
+            elif shift.request.goal is ResourceGoal.PATROL:
                 self._members.reset_failed()
                 self._keep_looking(shift, partial(self._patrol, shift))
             else:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from polity_cli.system.systemd import ActiveState, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.duty import MemberFacts, ResourceGoal, ResourceRequest, Start
+from polity_cli.units.members.goals import MemberFacts, ResourceGoal, ResourceRequest, Start
 from polity_cli.units.members.judge import (
     UnitEnding,
     UnitVerdict,

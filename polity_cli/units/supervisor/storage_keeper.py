@@ -14,7 +14,7 @@ from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.duty import StopFacts
+from polity_cli.units.members.goals import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.supervisor.custody import WorkLockManager
@@ -46,8 +46,8 @@ class _StorageResult(NamedTuple):
 class _StorageGoalPeriod:
     """A period with one storage goal. Results that arrive for an earlier period are ignored."""
 
-    def __init__(self, duty: _StorageGoal, *, is_adopted: bool = False) -> None:
-        self.duty = duty
+    def __init__(self, goal: _StorageGoal, *, is_adopted: bool = False) -> None:
+        self.goal = goal
         self.is_adopted = is_adopted
         self.over = Stop()
         self.access: Access | None = None
@@ -75,7 +75,7 @@ class StorageKeeper:
 
     @property
     def is_taken(self) -> bool:
-        return not self._is_needed or (self._shift.duty is _StorageGoal.HOLD and self._shift.result.is_done)
+        return not self._is_needed or (self._shift.goal is _StorageGoal.HOLD and self._shift.result.is_done)
 
     def condition(self) -> Condition:
         """Return the state to report.
@@ -84,14 +84,14 @@ class StorageKeeper:
         """
         found = self._shift.result.condition
         flaw = _HANGS if self._hangs else found.unfit
-        if flaw is None or self._shift.duty is not _StorageGoal.HOLD:
+        if flaw is None or self._shift.goal is not _StorageGoal.HOLD:
             return found
         return found._replace(flaws=(*found.flaws, flaw._replace(effect=Effect.DOUBTFUL)))
 
     def trouble(self) -> EligibilityProblem | None:
         """Return why the node cannot be a standby or continue its term. This is thread-safe."""
         shift = self._shift
-        holds = shift.duty is _StorageGoal.HOLD
+        holds = shift.goal is _StorageGoal.HOLD
         flaw = shift.result.condition.unfit if holds else self._unfit
         is_at_work = holds and (shift.result.is_done or shift.is_adopted)
         if self._hangs and not is_at_work:
@@ -103,7 +103,7 @@ class StorageKeeper:
         """Return how far a stop has come, with the release of the storage as its last step."""
         self._are_members_gone = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
-        result = self._shift.result if self._shift.duty is _StorageGoal.RELEASE else _StorageResult()
+        result = self._shift.result if self._shift.goal is _StorageGoal.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
         if flaw := _HANGS if self._hangs else result.condition.unfit:
@@ -120,9 +120,9 @@ class StorageKeeper:
         """Set the storage thread's goal for this mode. Re-raises any exception that terminated the thread."""
         if not self._is_needed:
             return
-        duty = _StorageGoal.LEAVE if is_adopting else self._duty_in(mode)
-        if duty is not self._shift.duty:
-            self._begin_shift(duty)
+        goal = _StorageGoal.LEAVE if is_adopting else self._goal_in(mode)
+        if goal is not self._shift.goal:
+            self._begin_shift(goal)
         self._was_adopting = is_adopting
         if self._thread is None:
             self._thread = self._node.in_background("storage", self._serve)
@@ -135,7 +135,7 @@ class StorageKeeper:
             with suppress(PolityError, OSError):
                 self._storage.prepare_shutdown()
 
-    def _duty_in(self, mode: Mode) -> _StorageGoal:
+    def _goal_in(self, mode: Mode) -> _StorageGoal:
         if mode in (Mode.RUNNING, Mode.PINNED):
             return _StorageGoal.HOLD
         if mode in (Mode.STOPPING, Mode.BLOCKED):
@@ -144,16 +144,16 @@ class StorageKeeper:
             return _StorageGoal.LEAVE
         return _StorageGoal.STAND_BY
 
-    def _begin_shift(self, duty: _StorageGoal) -> None:
-        shift = _StorageGoalPeriod(duty, is_adopted=self._was_adopting and duty is _StorageGoal.HOLD)
-        if duty is _StorageGoal.HOLD:
+    def _begin_shift(self, goal: _StorageGoal) -> None:
+        shift = _StorageGoalPeriod(goal, is_adopted=self._was_adopting and goal is _StorageGoal.HOLD)
+        if goal is _StorageGoal.HOLD:
             assert self._custody.renewals is not None
             lock = self._custody.renewals.held
             confirm_lock = partial(confirm, lock, shift.over)
             shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
             # If HOLD is the first goal, this program has inherited the storage in a reload.
             shift.result = _StorageResult(is_done=self._thread is None)
-        elif duty is _StorageGoal.STAND_BY:
+        elif goal is _StorageGoal.STAND_BY:
             shift.result = _StorageResult(condition=Condition(unfit=self._unfit))
         earlier = self._shift
         self._shift = shift
@@ -171,7 +171,7 @@ class StorageKeeper:
             for flaw in result.condition.flaws:
                 if flaw not in shift.result.condition.flaws and not shift.over.is_set():
                     logger.warning("%s; %s", flaw.text, flaw.hint)
-            if shift.duty is _StorageGoal.STAND_BY:
+            if shift.goal is _StorageGoal.STAND_BY:
                 self._unfit = result.condition.unfit
             if result != shift.result or has_hung:
                 shift.result = result
@@ -187,10 +187,10 @@ class StorageKeeper:
         except (Unfit, OSError) as error:
             hint = error.hint if isinstance(error, Unfit) else _HINT
             condition = Condition(unfit=ServiceProblem(Effect.UNFIT, str(error), hint))
-            if self._storage is None and shift.duty is _StorageGoal.HOLD and shift.result.is_done:
+            if self._storage is None and shift.goal is _StorageGoal.HOLD and shift.result.is_done:
                 # Failing to look up the storage after a reload says nothing about the running service.
                 condition = Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, str(error), hint),))
-            if shift.duty in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
+            if shift.goal in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
             flaw = ServiceProblem(
@@ -201,7 +201,7 @@ class StorageKeeper:
 
     def _call(self, storage: Storage, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
         client = self._node.client
-        match shift.duty:
+        match shift.goal:
             case _StorageGoal.STAND_BY:
                 return _StorageResult(condition=storage.check_standby(client)), storage.check_s
             case _StorageGoal.HOLD:

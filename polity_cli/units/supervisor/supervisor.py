@@ -15,7 +15,7 @@ from polity_cli.run.shutdown import SHUTDOWN_HINT
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.duty import ResourceGoal
+from polity_cli.units.members.goals import ResourceGoal
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
@@ -190,7 +190,7 @@ class Supervisor:
             set_deadline(renewals, applies=decision.timers.has_deadline)
         try:
             self._timers.set(decision.timers)
-            if decision.members.duty is ResourceGoal.RUN:
+            if decision.members.goal is ResourceGoal.RUN:
                 self._role.show_work()
             self._node.group.apply(decision.members, self._role.environment)
             if decision.checking is None or self._role.renewals is None:

@@ -145,8 +145,8 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         monkeypatch.setattr(watchdog, name, Mock())
     with ours, theirs:
         ours.sendall(b"until 10\ngo 7\n")
-        duty = watchdog.Assignment("job", (), {}, 3.0, (), [])
-        watchdog._CommandWatchdog(duty, theirs.fileno(), theirs.fileno(), set()).serve()
+        assignment = watchdog.Assignment("job", (), {}, 3.0, (), [])
+        watchdog._CommandWatchdog(assignment, theirs.fileno(), theirs.fileno(), set()).serve()
     assert sent == pytest.approx(expected)
 
 

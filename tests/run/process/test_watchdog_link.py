@@ -73,8 +73,8 @@ def test_a_dismissed_watchdog_has_given_up_the_lock(tmp_path):
 def test_a_watchdog_gives_nothing_back_if_its_runner_dies_before_the_start(tmp_path, monkeypatch):
     """The command of an earlier term may still run then, so the role must not count as released."""
     resign = [sys.executable, "-c", f"open({str(tmp_path / 'resigned')!r}, 'w')"]
-    shipped = watchdog_link.duty_of
-    monkeypatch.setattr(watchdog_link, "duty_of", lambda *args: shipped(*args)._replace(resign=resign))
+    shipped = watchdog_link.assignment_of
+    monkeypatch.setattr(watchdog_link, "assignment_of", lambda *args: shipped(*args)._replace(resign=resign))
     held, link = prepared(tmp_path, "true")
     os.close(link.orders)
     assert os.waitpid(link.pid, 0)[1] == 0

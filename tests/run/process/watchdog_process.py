@@ -15,5 +15,5 @@ fds, kill_grace_s, linger_s, give_back, *argv = sys.argv[1:]
 orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
-duty = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back])
-serve(duty._replace(linger_s=float(linger_s)), orders, events)
+assignment = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back])
+serve(assignment._replace(linger_s=float(linger_s)), orders, events)

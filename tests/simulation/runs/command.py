@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.roles.resign import resign
 from polity_cli.run.holder import HolderOrder
-from polity_cli.run.process.watchdog_link import duty_of
+from polity_cli.run.process.watchdog_link import assignment_of
 from polity_cli.run.run_locks import showing_command
 from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
@@ -80,7 +80,7 @@ class FakeWatchdog:
         self._await({"done", "orphan"})
         if "done" not in self._orders:
             held = self._held
-            words = duty_of(held.job, held.node, held.lock).give_back(str(held.tenure.term))
+            words = assignment_of(held.job, held.node, held.lock).give_back(str(held.tenure.term))
             resign.main(words[5:], standalone_mode=False)
 
     def _run(self) -> None:

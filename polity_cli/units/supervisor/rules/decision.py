@@ -10,7 +10,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.run.work import Ended
-from polity_cli.units.members.duty import ResourceRequest
+from polity_cli.units.members.goals import ResourceRequest
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.report import Phase

@@ -14,7 +14,7 @@ from polity_cli.run.work import Ended
 from polity_cli.system.systemd import ActiveState
 from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
+from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
 from polity_cli.units.members.removal import BLOCKED_S
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.members.states import has_no_stop_timeout, stop_began_s
@@ -171,7 +171,7 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
 def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
     """Record an operator's stop that came too close to the end of the term for earlier snapshots to show."""
     members = facts.members
-    if members.duty is not ResourceGoal.STOP or members.snapshot is None or not state.progress.marks:
+    if members.goal is not ResourceGoal.STOP or members.snapshot is None or not state.progress.marks:
         return state
     stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.snapshot))
     return state._replace(stopped_s=stopped_s, progress=StartProgress())

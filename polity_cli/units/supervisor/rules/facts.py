@@ -6,7 +6,7 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.job import Bounds, Job
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.duty import MemberFacts
+from polity_cli.units.members.goals import MemberFacts
 from polity_cli.units.supervisor.orders import AnyOrder
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Timers
 from polity_cli.wire.report import ShutdownNotice

@@ -5,7 +5,7 @@ A node is a standby only while none of the service's resources is active on it, 
 
 from logging import INFO, WARNING
 
-from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
+from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import ending, request_rules, working
 from polity_cli.units.supervisor.rules.decision import (

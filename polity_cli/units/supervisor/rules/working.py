@@ -9,7 +9,7 @@ from math import inf
 
 from polity_cli.run import disk_pins, reasons
 from polity_cli.units.members import starts
-from polity_cli.units.members.duty import ResourceGoal, ResourceRequest
+from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
 from polity_cli.units.members.judge import UnitEnding
 from polity_cli.units.members.starts import Stage, StartProgress, StartStep
 from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
@@ -176,7 +176,7 @@ def _working(
     _, lock = facts.leases
     members = facts.members
     are_timers_set = facts.timers.in_force == timers
-    has_permit = members.duty is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
+    has_permit = members.goal is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
     showing = _showing(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s

@@ -30,7 +30,7 @@ class Start(NamedTuple):
 class ResourceRequest(NamedTuple):
     """What one step of the supervisor wants of the members."""
 
-    duty: ResourceGoal = ResourceGoal.LEAVE
+    goal: ResourceGoal = ResourceGoal.LEAVE
 
     # For RUN
     turns: frozenset[str] | None = None
@@ -67,7 +67,7 @@ class StopFacts(NamedTuple):
 
 
 class MemberFacts(NamedTuple):
-    duty: ResourceGoal
+    goal: ResourceGoal
     now_s: float
     """By `time.monotonic`, which is systemd's clock."""
     snapshot: UnitSnapshot | None
