@@ -42,9 +42,9 @@ from polity_cli.library.election import elect_node
 from polity_cli.library.hold import Hold, lose_all
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.user_reasons import user_reason
@@ -468,16 +468,16 @@ class Polity:
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
             work = Transfer(request)
             report = partial(self.log.info, "waiting: %s")
-            patience = RetryLoop(
+            retry_loop = RetryLoop(
                 partial(self._session, session.stop), deadline, session.stop, report, retry=wait
             )
             if wait_for_jobs:
-                outcome = work.attempt_after_jobs(patience, name)
+                outcome = work.attempt_after_jobs(retry_loop, name)
             else:
                 outcome = work.attempt(session, name, deadline=deadline, retry=wait)
             self._warn(work.warnings)
             if until_up and outcome.verdict in (Verdict.TRANSFERRED, Verdict.HELD):
-                self._warn([work.await_service(patience, outcome).doubt])
+                self._warn([work.await_service(retry_loop, outcome).doubt])
             return outcome
 
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
@@ -583,7 +583,7 @@ class Polity:
         work = Drain(node, user_reason(reason), force=force)
         if keep is not None:
             work.kept = keep.role, keep.term
-        work.run(self._patience(timeout_s))
+        work.run(self._retry_loop(timeout_s))
         self._warn(work.doubts)
         return work.moved
 
@@ -612,7 +612,7 @@ class Polity:
             StillWorking: The service or job did not stop in time.
         """
         work = Pause(role, 1, user_reason(reason), force=force)
-        work.run(self._patience(timeout_s))
+        work.run(self._retry_loop(timeout_s))
         self._warn(work.warnings)
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
@@ -628,7 +628,7 @@ class Polity:
         for text in filter(None, warnings):
             self.log.warning("%s", text)
 
-    def _patience(self, timeout_s: float) -> RetryLoop:
+    def _retry_loop(self, timeout_s: float) -> RetryLoop:
         return RetryLoop(
             self._session, Deadline(timeout_s), self._closed, partial(self.log.info, "waiting: %s")
         )

@@ -14,7 +14,7 @@ from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.managed_services import Effect
 
-_PATIENCE_S = 5.0
+_WAIT_LIMIT_S = 5.0
 """Enough for a supervisor that is just starting, or replacing itself."""
 
 
@@ -55,7 +55,7 @@ def _problems_of_supervisor(service: ManagedService) -> Iterator[Finding]:
         hint = f"polity stops it automatically. To prevent a repeat, find out what started it; {journal}"
         yield Finding("units", WARN, f"polity has found that {stray}", hint)
     try:
-        state = state_of(service, _PATIENCE_S)
+        state = state_of(service, _WAIT_LIMIT_S)
     except Unfit as error:
         yield Finding("units", WARN, str(error), journal)
         return

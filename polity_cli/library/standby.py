@@ -32,7 +32,7 @@ _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 30.0
 """After a failure. The first lets another waiter win, and a repaired service is back after the longest."""
 _STEADY_S = 60.0
 """Work that has lasted this long has recovered from its earlier failures, as in `polity status`."""
-_PATIENCE_S = 10.0
+_WAIT_LIMIT_S = 10.0
 """How long work may take to stop before that is worth a message: the default of `kill_grace_s`."""
 
 _open_standbys: "set[Standby]" = set()
@@ -192,14 +192,14 @@ class Standby:
         self._ask_to_stop()
         if not self._can_wait():
             return self.wait(0)
-        if timeout_s is None and not self.wait(_PATIENCE_S):
+        if timeout_s is None and not self.wait(_WAIT_LIMIT_S):
             self._report_delay()
         return self.wait(timeout_s)
 
     async def aclose(self) -> None:
         """Like `close`, for coroutines."""
         self._ask_to_stop()
-        timer = asyncio.get_running_loop().call_later(_PATIENCE_S, self._report_delay)
+        timer = asyncio.get_running_loop().call_later(_WAIT_LIMIT_S, self._report_delay)
         try:
             await self
         finally:
@@ -445,7 +445,7 @@ def close_all(standbys: Iterable[Standby]) -> None:
     for standby in standbys:
         standby._ask_to_stop()
     awaited = {standby._ended: standby for standby in standbys if standby._can_wait()}
-    for late in futures.wait(awaited, _PATIENCE_S).not_done:
+    for late in futures.wait(awaited, _WAIT_LIMIT_S).not_done:
         awaited[late]._report_delay()
 
 

@@ -12,7 +12,7 @@ from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
-from polity_cli.maintenance.patience import Obstacle, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, decided, soon
 from polity_cli.maintenance.rollback import remove_mark
 
 

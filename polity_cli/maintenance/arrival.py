@@ -16,7 +16,7 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, soon
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, soon
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
@@ -229,7 +229,7 @@ def reporting_nodes(view: View, seat: str) -> list[str]:
     return [node for node, runs in view.work(seat).items() if any(work.is_running for work in runs)]
 
 
-def wait_until_up(patience: RetryLoop, arrival: TargetStartup, node: str, previous: str | None) -> None:
+def wait_until_up(retry_loop: RetryLoop, arrival: TargetStartup, node: str, previous: str | None) -> None:
     """Return once the service is stable on `node`.
 
     If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
@@ -242,13 +242,13 @@ def wait_until_up(patience: RetryLoop, arrival: TargetStartup, node: str, previo
         hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
         return obstacle._replace(hint=hint)
 
-    patience.until(look)
+    retry_loop.until(look)
     if arrival.is_steady and arrival.tenure.holder == node:
         return
     why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
     back = MoveBack(arrival, previous or node)
     with suppress(StillWorking):
-        patience.until(back.look)
+        retry_loop.until(back.look)
     raise StillWorking(
         f"{arrival.seat} did not come up on {node}: {why}. {back.outcome}",
         hint="run `polity status` to see what needs fixing",

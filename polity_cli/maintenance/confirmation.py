@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import ASKER, Place
-from polity_cli.maintenance.patience import soon
+from polity_cli.maintenance.retry_loop import soon
 from polity_cli.view.standbys import standbys
 from polity_cli.view.view import View
 

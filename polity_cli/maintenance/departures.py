@@ -13,7 +13,7 @@ from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.moved_services import MovedServices, way_back
-from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.maintenance.retry_loop import Obstacle, soon
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S

@@ -28,7 +28,7 @@ from polity_cli.maintenance.node_checks import (
     check_dispensable,
     check_no_pin_on,
 )
-from polity_cli.maintenance.patience import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, soon
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import DeadRunDetector
@@ -54,18 +54,18 @@ class Drain:
         self._lapses = DeadRunDetector()
         self._tenures_at_start: dict[str, Tenure] = {}
 
-    def run(self, patience: RetryLoop) -> None:
+    def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
-        patience.until(self._find_node)
+        retry_loop.until(self._find_node)
         checks = NodeChecks(self.node, self._lapses)
         admission = DrainAdmission(self.node, self._reason, checks, force=self._force)
         try:
             if not self._force:
-                patience.until(self._check_movable)
-            patience.until(admission.take_mark)
-            self._evacuate(patience, admission, checks)
+                retry_loop.until(self._check_movable)
+            retry_loop.until(admission.take_mark)
+            self._evacuate(retry_loop, admission, checks)
         except Pinned as refusal:
-            patience.until(admission.withdraw)
+            retry_loop.until(admission.withdraw)
             state = NOT_DRAINED if admission.is_withdrawn else MUST_STAY_UP
             raise Pinned(f"{self.node} {state}: {refusal}", hint=refusal.hint) from None
 
@@ -76,19 +76,19 @@ class Drain:
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
 
-    def _evacuate(self, patience: RetryLoop, admission: DrainAdmission, checks: NodeChecks) -> None:
+    def _evacuate(self, retry_loop: RetryLoop, admission: DrainAdmission, checks: NodeChecks) -> None:
         services = MovedServices(self.node)
         services.note_serving(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
-            patience.until(services.adopt_earlier_moves)
+            retry_loop.until(services.adopt_earlier_moves)
         orders = DrainRequest(self.node, admission.reason, self._force, self.kept)
         evacuation = Evacuation(orders, checks, services, self._lapses)
-        patience.until(evacuation.step)
+        retry_loop.until(evacuation.step)
         self.moved = evacuation.moved
         self.doubts = list(dict.fromkeys([*checks.warnings, *evacuation.warnings, *services.doubts]))
 
         if services.failure is not None:
-            roll_back(patience, self.node, admission.own_term, services.failure)
+            roll_back(retry_loop, self.node, admission.own_term, services.failure)
 
     def _find_node(self, session: Session) -> None:
         """Find the node that is meant, and refuse at once if no quorum is possible without it."""

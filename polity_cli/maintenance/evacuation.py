@@ -21,8 +21,8 @@ from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
-from polity_cli.maintenance.patience import Obstacle, blocked, decided, soon
 from polity_cli.maintenance.refusals import enforce
+from polity_cli.maintenance.retry_loop import Obstacle, blocked, decided, soon
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector

@@ -19,7 +19,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NotFounded, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.evacuation import elected_roles
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
 from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out

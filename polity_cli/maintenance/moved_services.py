@@ -15,7 +15,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.node_checks import MUST_STAY_UP
-from polity_cli.maintenance.patience import Obstacle, soon
+from polity_cli.maintenance.retry_loop import Obstacle, soon
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline

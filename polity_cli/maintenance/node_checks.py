@@ -12,8 +12,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.arrival import REJOIN_S
-from polity_cli.maintenance.patience import Obstacle, soon
 from polity_cli.maintenance.refusals import enforce, refusal
+from polity_cli.maintenance.retry_loop import Obstacle, soon
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline

@@ -16,9 +16,9 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_words
 from polity_cli.maintenance.refusals import enforce
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import DeadRunDetector
@@ -49,14 +49,14 @@ class Pause:
         self._found_paused: set[str] = set()
         """The seats that another command has paused."""
 
-    def run(self, patience: RetryLoop) -> None:
+    def run(self, retry_loop: RetryLoop) -> None:
         """Return when no command of the role runs or can start. Raises PolityError."""
-        patience.until(self._prepare)
-        patience.until(self._take_seats)
+        retry_loop.until(self._prepare)
+        retry_loop.until(self._take_seats)
         try:
-            patience.until(self._await_commands)
+            retry_loop.until(self._await_commands)
         except Pinned:
-            patience.until(self._give_seats_back)
+            retry_loop.until(self._give_seats_back)
             raise
 
     def _give_seats_back(self, session: Session) -> None:

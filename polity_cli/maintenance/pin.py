@@ -19,9 +19,9 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import pin_cases
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE, Case, changing_hands
 from polity_cli.maintenance.refusals import enforce
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
 from polity_cli.view.objections import Concern, objections
@@ -58,18 +58,18 @@ class Pinning:
         self._unhealthy: set[str] = set()
         """The seats that were not up when they were pinned. Under a pin, no health check shows that."""
 
-    def run(self, patience: RetryLoop) -> None:
+    def run(self, retry_loop: RetryLoop) -> None:
         """Return when each holder has dropped its deadline. Raises PolityError."""
-        patience.until(self._find_seats)
+        retry_loop.until(self._find_seats)
         try:
-            patience.until(self._pin_all)
+            retry_loop.until(self._pin_all)
         except StillWorking as error:
             with suppress(PolityError):
-                patience.until(self._withdraw_requests)
+                retry_loop.until(self._withdraw_requests)
             if self.nodes:  # another command may rely on these pins by now
                 error.hint += f". These stay pinned: {', '.join(self.nodes)}"
             raise
-        patience.until(self._find_risks)
+        retry_loop.until(self._find_risks)
 
     def _find_seats(self, session: Session) -> None:
         self._roles = [_known_name(session, role) for role in self._roles]
@@ -259,10 +259,10 @@ class Unpinning:
         self.warnings: list[str] = []
         self._open: list[str] = []
 
-    def run(self, patience: RetryLoop) -> None:
+    def run(self, retry_loop: RetryLoop) -> None:
         """Return when each holder has its deadline again. Raises PolityError."""
-        patience.until(self._find_seats)
-        patience.until(self._unpin_all)
+        retry_loop.until(self._find_seats)
+        retry_loop.until(self._unpin_all)
 
     def _find_seats(self, session: Session) -> None:
         self._open = _seats_of(session, [_known_name(session, role) for role in self._roles])

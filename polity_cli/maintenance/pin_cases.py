@@ -13,7 +13,7 @@ from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.maintenance.patience import Obstacle
+from polity_cli.maintenance.retry_loop import Obstacle
 from polity_cli.run import disk_pins
 from polity_cli.view.objections import Concern, Objection, target_objections
 from polity_cli.view.policy import Operation, ruling

@@ -19,9 +19,9 @@ from polity_cli.maintenance.balance import Move
 from polity_cli.maintenance.confirmation import StandbyConfirmation, ask_to_renew
 from polity_cli.maintenance.layout import Layout
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import warning
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
@@ -74,19 +74,19 @@ class Rebalance:
             self.load[move.source] -= 1
             self.load[move.target] += 1
 
-    def run(self, patience: RetryLoop) -> None:
+    def run(self, retry_loop: RetryLoop) -> None:
         """Return when no move is left. Raises PolityError, also if a service fails on its new node."""
-        patience.until(self._begin_next_move)
+        retry_loop.until(self._begin_next_move)
         while self._transfer is not None:
             move, term, view = self._transfer
             self._warn(view, move)
             arrival = TargetStartup(move.seat, term, [move.target], reporting_nodes(view, move.seat))
-            wait_until_up(patience, arrival, move.target, move.source)
+            wait_until_up(retry_loop, arrival, move.target, move.source)
             if arrival.doubt:
                 self.doubts.append(arrival.doubt)
             self.moves.append(move)
             self._transfer = None
-            patience.until(self._begin_next_move)
+            retry_loop.until(self._begin_next_move)
 
     def _warn(self, view: View, move: SeatMove) -> None:
         result = ruling(Operation.REBALANCE, objections(view, move.seat, move.target))

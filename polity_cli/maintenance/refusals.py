@@ -4,7 +4,7 @@ from polity_cli.client.drains import drained
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
-from polity_cli.maintenance.patience import soon
+from polity_cli.maintenance.retry_loop import soon
 from polity_cli.run import pins
 from polity_cli.view.objections import Concern, Objection
 from polity_cli.view.policy import Ruling

@@ -11,17 +11,17 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import MoveBack
 from polity_cli.maintenance.moved_services import Failure, way_back
-from polity_cli.maintenance.patience import RetryLoop, decided, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, decided, soon
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
 
-def roll_back(patience: RetryLoop, node: str, mark_term: int, failure: Failure) -> NoReturn:
+def roll_back(retry_loop: RetryLoop, node: str, mark_term: int, failure: Failure) -> NoReturn:
     """Undrain the node if that is safe, and wait for the service. Raises StillWorking, which tells all."""
-    patience.until(partial(_undrain_if_safe, node, mark_term, failure))
+    retry_loop.until(partial(_undrain_if_safe, node, mark_term, failure))
     back = MoveBack(failure.arrival, node)
     with suppress(StillWorking):
-        patience.until(back.look)
+        retry_loop.until(back.look)
     raise StillWorking(
         f"{node} is not drained, because {failure.text}. {back.outcome}",
         hint="run `polity status` to see what to fix on the standbys, and then drain again",

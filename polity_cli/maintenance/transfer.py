@@ -13,9 +13,9 @@ from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes, wait_until_up
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.patience import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import enforce
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -75,7 +75,7 @@ class Transfer:
             self.warnings = []
         return outcome
 
-    def attempt_after_jobs(self, patience: RetryLoop, role: str) -> Outcome:
+    def attempt_after_jobs(self, retry_loop: RetryLoop, role: str) -> Outcome:
         """Repeat `attempt` until no `--with` job is running. Raises StillWorking if the time runs out."""
         outcomes = []
 
@@ -89,16 +89,16 @@ class Transfer:
             outcomes.append(outcome)
             return None
 
-        patience.until(step)
+        retry_loop.until(step)
         return outcomes[-1]
 
-    def await_service(self, patience: RetryLoop, outcome: Outcome) -> TargetStartup:
+    def await_service(self, retry_loop: RetryLoop, outcome: Outcome) -> TargetStartup:
         """Wait until the service is stable on the target of a successful transfer. Raises StillWorking."""
         given = outcome.tenure
         assert given is not None
         target = str(given.holder)
         arrival = TargetStartup(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
-        wait_until_up(patience, arrival, target, outcome.previous_holder)
+        wait_until_up(retry_loop, arrival, target, outcome.previous_holder)
         return arrival
 
     def _transfer(self, session: Session, to: str, role: str, *, deadline: Deadline, retry: bool) -> Outcome:

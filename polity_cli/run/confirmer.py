@@ -78,7 +78,7 @@ class Confirmer:
         self.is_started = False
         self.due_s = held.confirmed_s + self.bounds.check_s
         """The time of the next beat."""
-        self.late_s = self.due_s + self.bounds.patience_s
+        self.late_s = self.due_s + self.bounds.wait_limit_s
         """When to start a renewer, unless a heartbeat is in flight over healthy connections."""
         self._on_answer = on_answer
         self._renews = renews
@@ -144,7 +144,7 @@ class Confirmer:
     def late_on_sound_paths_s(self, agent_heard_s: float) -> float:
         """Return when to start a renewer if the agent sends nothing after `agent_heard_s`."""
         bounds = self.bounds
-        agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.patience_s)
+        agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.wait_limit_s)
         # Reserve most of the time for Serf, which can lose one query in five just after nodes have failed.
         for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.beat_s) / 3)
         last_chance_s = self._confirmed_s + bounds.grace_s - for_serf_s
@@ -168,19 +168,19 @@ class Confirmer:
         self._confirmed_s = asked_s
         # Align to multiples of the interval, so that all roles of a node share messages and wake-ups.
         self.due_s = (asked_s // self.bounds.beat_s + 1) * self.bounds.beat_s
-        self.late_s = self.due_s + self.bounds.patience_s
+        self.late_s = self.due_s + self.bounds.wait_limit_s
         self._on_answer(asked_s, self.held.tenure)
 
     def on_failure(self, *, is_answered: bool) -> None:
         """Schedule a retry after a failed heartbeat. `is_answered` is True if a quorum replied."""
         self._failures += 1
         longest_s = min(self._longest_pause_s(is_answered), _LONGEST_PAUSE_S)
-        self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.patience_s / 4, longest_s)
+        self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.wait_limit_s / 4, longest_s)
 
     def _longest_pause_s(self, is_answered: bool) -> float:
         if boottime_s() < self._confirmed_s + self.bounds.grace_s:
             # Renewers do not scale to hundreds of roles, so heartbeats must resume within the grace period.
-            return self.bounds.patience_s
+            return self.bounds.wait_limit_s
         if is_answered or self._was_beaten:
             # These voters support heartbeats. The first one only registers the lease, so the next must follow
             # before that registration expires.
@@ -202,7 +202,7 @@ class Confirmer:
             limiter=self._limiter,
             goes_on=self.goes_on,
         )
-        self.late_s = boottime_s() + self.bounds.patience_s
+        self.late_s = boottime_s() + self.bounds.wait_limit_s
         with suppress(RuntimeError):  # this user has reached the limit of threads
             self.held.client.dialer.start_thread("polity renewer", renewer.run)
             self._renewer = renewer
@@ -356,7 +356,7 @@ def _limit_of_beat_s(beat: SentBeat, roles: Sequence[Confirmer]) -> float:
     bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
     if beat.has_quorum:
         # A silent voter could still save some leases, but the other roles must not wait for it.
-        return bounds.patience_s / 2
+        return bounds.wait_limit_s / 2
     # After lost packets a new beat would only queue behind this one.
     return 2 * bounds.grace_s / 3
 

@@ -74,7 +74,7 @@ class Bounds(NamedTuple):
         return self.given_lease_s / beats_per_lease
 
     @property
-    def patience_s(self) -> float:
+    def wait_limit_s(self) -> float:
         """How long heartbeats may fail, or be late on a broken connection, before a `Renewer` starts."""
         return self.grace_s / 12
 

@@ -47,8 +47,8 @@ class LocalLock:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            is_patient = bool(job.slot) and not self._waiter.is_out_of_time
-            if not deadline.left_s() or (not is_patient and has_other_run()):
+            may_wait = bool(job.slot) and not self._waiter.is_out_of_time
+            if not deadline.left_s() or (not may_wait and has_other_run()):
                 raise self._locked_out(session, job)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)

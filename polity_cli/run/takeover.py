@@ -122,8 +122,8 @@ class HolderWatch:
     def _judge_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
-        patience_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
-        if asked_s - self._idle_since_s < patience_s:
+        wait_limit_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
+        if asked_s - self._idle_since_s < wait_limit_s:
             return LeaseVerdict.UNKNOWN
         return LeaseVerdict.LAPSED if tenure.is_leased else LeaseVerdict.STAYS
 

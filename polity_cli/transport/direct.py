@@ -53,7 +53,7 @@ HEARTBEAT_S = 0.06
 """How often the agent shows a waiting process that it is alive."""
 QUERY_AFTER_S = 0.25
 """A holder waits this long for a silent agent, which may hang, or be too old to send heartbeats."""
-AGENT_PATIENCE_S = 1.0
+AGENT_WAIT_LIMIT_S = 1.0
 """The same wait for non-holders. They risk no role, so they can allow for a busy machine."""
 _SHORT_LEASE_S = 4
 _SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
@@ -78,7 +78,7 @@ def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNet
     link = AgentLink(agent, is_optional=True)
     by_serf = SerfFallback(serf, namespace, lambda: link.is_open)
     by_serf.needs_events = lambda: not agent.was_reached
-    return DirectNetwork(link, by_serf, patience_s=AGENT_PATIENCE_S)
+    return DirectNetwork(link, by_serf, wait_limit_s=AGENT_WAIT_LIMIT_S)
 
 
 def is_served(agent: AgentAddress | str) -> bool:
@@ -281,7 +281,7 @@ class _SentRequest:
 class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
-    `patience_s` is how long the agent may be silent, unless this process asks as a holder.
+    `wait_limit_s` is how long the agent may be silent, unless this process asks as a holder.
     `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
     are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
     `choose_nodes` selects the recipients of a message among Serf's members. If it returns none, the agent
@@ -295,7 +295,7 @@ class DirectNetwork:
         by_serf: SerfFallback,
         *,
         clock: Callable[[], float] = monotonic,
-        patience_s: float = QUERY_AFTER_S,
+        wait_limit_s: float = QUERY_AFTER_S,
     ) -> None:
         self.own_voter = ""
         self.enrolled: set[str] = set()
@@ -304,7 +304,7 @@ class DirectNetwork:
         self.is_quorum: Callable[[Collection[str]], bool | None] = lambda nodes: None
         self.spares_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
-        self._patience_s = patience_s
+        self._wait_limit_s = wait_limit_s
         self._is_agent_silent = self._has_heard_agent = False
         self._link = link
         self._by_serf = by_serf
@@ -416,7 +416,7 @@ class DirectNetwork:
         return self._voters()
 
     def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _SentRequest:
-        wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._patience_s
+        wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._wait_limit_s
         self._requests[number] = _SentRequest(message, again, asked, self._clock(), wait_s)
         return self._requests[number]
 

@@ -100,6 +100,6 @@ class Definition(NamedTuple):
         return unit in self.disk_layers if self.fence == Fence.DISK else self.is_fenced
 
     @property
-    def patience_s(self) -> float:
+    def wait_limit_s(self) -> float:
         """How long a stop may take with a quorum, unless the tie is plain."""
         return inf if self.stop_timeout_s is None else self.stop_timeout_s

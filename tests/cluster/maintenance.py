@@ -10,7 +10,7 @@ from tests.cluster.waiters import waiting
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
 
-PATIENCE_S = 90
+WAIT_LIMIT_S = 90
 _SERVE = """exec 9>"$0/lock-$POLITY_ROLE"; flock -n 9 || touch "$0/overlap"
 echo "$POLITY_NODE" >>"$0/starts-${POLITY_ROLE%#*}"; exec sleep 600"""
 _WORK = 'touch "$0/begun"; until [ -e "$0/finish" ]; do sleep 0.1; done; touch "$0/done"'
@@ -37,13 +37,13 @@ class Workload(ExitStack):
 
     def stand_by(self, node, role, *options):
         run = self.start(node, role, *options)
-        wait_for(lambda: node.name in waiting(self.observer, role), PATIENCE_S, f"{node.name} to stand by")
+        wait_for(lambda: node.name in waiting(self.observer, role), WAIT_LIMIT_S, f"{node.name} to stand by")
         return run
 
     def job(self, node, role, *options):
         """Starts a job that runs until `finish`."""
         run = self.enter_context(running(node, role, *options, "--", "sh", "-c", _WORK, str(self.folder)))
-        wait_for((self.folder / "begun").exists, PATIENCE_S, "the job to start")
+        wait_for((self.folder / "begun").exists, WAIT_LIMIT_S, "the job to start")
         return run
 
     def finish(self):
@@ -56,7 +56,7 @@ class Workload(ExitStack):
     def await_starts(self, role, nodes):
         wait_for(
             lambda: self.starts(role) == nodes,
-            PATIENCE_S,
+            WAIT_LIMIT_S,
             f"{role} on {nodes}",
             seen=lambda: str(self.starts(role)),
         )

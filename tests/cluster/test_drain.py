@@ -11,7 +11,7 @@ import pytest
 from polity_cli import Drained, Polity, RoleLost, StillWorking
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.devcluster import wait_for
-from tests.cluster.maintenance import PATIENCE_S, Workload, await_message, configured, line_of, told
+from tests.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.cluster.runs import end, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import BEFORE_BEATS, exported, use
@@ -51,7 +51,7 @@ def test_a_drain_moves_a_service_to_a_fit_standby_and_waits_for_the_rest(cluster
             assert end(first)[:2] == (0, "n1 is drained; it has released web\n")
 
         work.start(n1, "solo")
-        wait_for(lambda: service(n3, "solo")["drained_standbys"] == ["n1"], PATIENCE_S, "n1 to be ready")
+        wait_for(lambda: service(n3, "solo")["drained_standbys"] == ["n1"], WAIT_LIMIT_S, "n1 to be ready")
         for options in ((), ("--state-dir", str(tmp_path))):  # the second finds neither ledger nor agent
             code, answer = told(n3, "status", *options)
             assert [(it["name"], it["reason"]) for it in answer["work"]["drained"]] == [
@@ -88,7 +88,7 @@ def test_a_node_that_was_drained_while_it_was_off_runs_nothing(cluster, tmp_path
     cron = "--slot", line, "--conflict-exit-code", "0"
     with running(n1, "b", *cron, "--", "touch", str(ran)) as silent:
         assert run_on(n2, "run", "b", *cron, "--wait", "--", "true").returncode == 0
-        assert end(silent, PATIENCE_S) == (0, "", "")
+        assert end(silent, WAIT_LIMIT_S) == (0, "", "")
     alone = run_on(n1, "run", "c", *cron, "--wait-for", "1", "--", "touch", str(ran))
     assert "nothing was started" in alone.stderr
     assert "n1 is drained" in alone.stderr
@@ -100,13 +100,15 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
     with n2.popen("drain") as second, n3.popen("drain") as third:
         drains = {n2: second, n3: third}
         gone = wait_for(
-            lambda: next((it for it in drains if drains[it].poll() == 0), None), PATIENCE_S, "a drain"
+            lambda: next((it for it in drains if drains[it].poll() == 0), None), WAIT_LIMIT_S, "a drain"
         )
         (other,) = drains.keys() - {gone}
         await_message(
             drains[other], f"too few other voters are available for a quorum, {gone.name} is drained"
         )
-        wait_for(lambda: told(n1, "roles")[1]["drained"] == [gone.name], PATIENCE_S, "the other to step back")
+        wait_for(
+            lambda: told(n1, "roles")[1]["drained"] == [gone.name], WAIT_LIMIT_S, "the other to step back"
+        )
         assert drains[other].poll() is None
         assert told(gone, "undrain")[0] == 0
         assert end(drains[other])[0] == 0
@@ -132,14 +134,14 @@ def test_a_drained_voter_that_has_left_stays_a_voter_and_a_table_takes_nothing_f
     n1, _, _, n4 = configured(cluster, tmp_path, toml.replace("FIT", str(fit)), size=4, POLITY_TEND="1").nodes
     assert told(n4, "drain")[0] == 0
     fit.touch()
-    wait_for(lambda: len(fit.read_text()) >= 2, PATIENCE_S, "two tries of the table")
+    wait_for(lambda: len(fit.read_text()) >= 2, WAIT_LIMIT_S, "two tries of the table")
     assert told(n1, "who", "leader")[0] == 4
     n4.leave()
-    wait_for(lambda: n1.members()["n4"] == "left", PATIENCE_S, "n4 to leave")
+    wait_for(lambda: n1.members()["n4"] == "left", WAIT_LIMIT_S, "n4 to leave")
     assert told(n1, "voters", "sync")[1]["strikes"] == []
     assert told(n1, "voters")[1]["population"] == 4
     assert told(n1, "undrain", "n4")[0] == 0
-    wait_for(lambda: told(n1, "voters")[1]["population"] == 3, PATIENCE_S, "n4 to be removed")
+    wait_for(lambda: told(n1, "voters")[1]["population"] == 3, WAIT_LIMIT_S, "n4 to be removed")
 
 
 def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
@@ -197,7 +199,7 @@ def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_
             assert end(drain)[0] == 0
         assert polity.undrain()
         with polity.hold("reboot") as own:
-            assert polity.drain(keep=own, timeout_s=PATIENCE_S) == []
+            assert polity.drain(keep=own, timeout_s=WAIT_LIMIT_S) == []
         assert {it.role for it in takewhile(lambda it: it.role != "reboot", changes)} <= {"web"}
 
 
@@ -241,7 +243,7 @@ def test_a_lost_block_gets_locks_only_while_a_drain_waits_for_it(cluster, tmp_pa
         outer = polity.hold("web", lease_s=200).acquire()
         with n2.popen("drain", "n1", "--force") as drain:
             await_message(drain, "web is moving off n1")
-            assert outer.lost.wait(PATIENCE_S)
+            assert outer.lost.wait(WAIT_LIMIT_S)
             polity.hold("step", wait=False).acquire().release()
             outer.release()
             assert end(drain)[0] == 0
@@ -260,7 +262,7 @@ def test_a_job_that_a_drain_cuts_off_is_tried_again(cluster, tmp_path):
         work.job(n1, "backup", *options)
         with running(n2, "backup", *options, "--", "true") as other:
             assert told(n1, "drain", "--force")[1]["moved"] == ["backup"]
-            end(other, PATIENCE_S)
+            end(other, WAIT_LIMIT_S)
         slots = told(n2, "slots", "backup")[1]["slots"]
     assert [(it["node"], it["reason"], it["exit_code"]) for it in slots] == [
         ("n1", "the node was drained", None),
@@ -280,8 +282,8 @@ def test_a_program_drains_and_its_blocks_obey(cluster, tmp_path):
                 first.drain(timeout_s=0.5)
             assert "--" not in late.value.hint
             successor = pool.submit(second.hold("web", lease_s=20).acquire)
-            drain = pool.submit(second.drain, "n1", timeout_s=PATIENCE_S)
-            assert not held.wait(PATIENCE_S)
+            drain = pool.submit(second.drain, "n1", timeout_s=WAIT_LIMIT_S)
+            assert not held.wait(WAIT_LIMIT_S)
             assert not drain.done()
         assert drain.result() == ["web"]
         with pytest.raises(Drained):

@@ -15,7 +15,7 @@ from tests.cluster.commands import LOST, NO, OK, VACANT, ask, founded, register_
 from tests.cluster.runs import clock, end, pid_in, running
 from tests.support.clusters import ClusterFactory
 
-PATIENCE_S = 60
+WAIT_LIMIT_S = 60
 
 # The role `fast` is taken over as soon as Serf reports its holder failed.
 ROLES = """
@@ -68,7 +68,7 @@ def test_another_node_takes_over_the_role_of_a_dead_holder(cluster: ClusterFacto
     n1, n2, *_ = founded(cluster(4, voters="agent", env=env)).nodes
     hold(n1, "leader")
     n1.kill()
-    wait_for(lambda: holder(n2, "leader") in ("n2", "n3", "n4"), PATIENCE_S, "a successor")
+    wait_for(lambda: holder(n2, "leader") in ("n2", "n3", "n4"), WAIT_LIMIT_S, "a successor")
 
 
 @pytest.mark.slow
@@ -93,8 +93,8 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
             assert line, "it ended without standing by"
         n1.kill()
         assert end(old)[0] == LOST, "its command ended before another node held the role"
-        wait_for(lambda: holder(n2, "fast") in survivors, PATIENCE_S, "a successor")
-        wait_for(lambda: holder(n2, "picky") == last, PATIENCE_S, "the only fit node to take over")
+        wait_for(lambda: holder(n2, "fast") in survivors, WAIT_LIMIT_S, "a successor")
+        wait_for(lambda: holder(n2, "picky") == last, WAIT_LIMIT_S, "the only fit node to take over")
         assert end(waiting)[:2] == (0, "3\n")
     for node in (n2, n3, n4):
         wait_for(lambda node=node: "slow: n1 holds it" in node.voter_log.read_text(), 5, "n1 to be missed")
@@ -104,7 +104,7 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
             lambda node=node: (
                 f"slow: n1 holds it (term {before['slow']}) and is back" in node.voter_log.read_text()
             ),
-            PATIENCE_S,
+            WAIT_LIMIT_S,
             f"{node.name} to see n1 come back",
         )
     now = {role: ask(n3, "who", role).data for role in ("fast", "slow", "picky")}
@@ -124,7 +124,7 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
     loser = now["fast"]["holder"]
     assert ask(n1, "recall", "fast").code == OK
 
-    wait_for(lambda: has_holder_after(n2, "fast", now["fast"]["term"]), PATIENCE_S, "a new holder")
+    wait_for(lambda: has_holder_after(n2, "fast", now["fast"]["term"]), WAIT_LIMIT_S, "a new holder")
     taker = holder(n2, "fast")
     assert taker != loser
 
@@ -132,7 +132,7 @@ def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path
     assert taker is not None
     nodes[taker].leave()
     other = n1 if taker == "n2" else n2
-    wait_for(lambda: holder(other, "fast") not in (taker, None), PATIENCE_S, "a successor of it")
+    wait_for(lambda: holder(other, "fast") not in (taker, None), WAIT_LIMIT_S, "a successor of it")
 
 
 HOOK = shlex.quote(str(Path(sys.executable).parent / "polity-hook"))
@@ -156,7 +156,7 @@ def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFact
     hold(n1, "slow")
     busy.touch()
     n1.kill()
-    wait_for(lambda: holder(n2, "soon") in ("n2", "n3", "n4"), PATIENCE_S, "a successor")
+    wait_for(lambda: holder(n2, "soon") in ("n2", "n3", "n4"), WAIT_LIMIT_S, "a successor")
     busy.unlink()
     assert ask(n3, "who", "slow", "--timeout", "60").data["holder"] == "n1"
     # On each node a process still waits for the delay of `slow`.
@@ -169,4 +169,4 @@ def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFact
         done = n2.polity("succeed")
         return done.returncode == OK and not done.stderr
 
-    wait_for(is_settled, PATIENCE_S, "the roles to be settled")
+    wait_for(is_settled, WAIT_LIMIT_S, "the roles to be settled")

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli import Paused, Polity, RoleLost, RoleUnfilled
 from polity_cli.devcluster import wait_for
-from tests.cluster.maintenance import PATIENCE_S, Workload, await_message, configured, line_of, told
+from tests.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.cluster.runs import end, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import RELEASES, exported, use
@@ -95,13 +95,13 @@ def test_a_job_finishes_first_and_later_slots_are_skipped_in_silence(cluster, tm
 @pytest.mark.release
 def test_a_table_that_recalls_leaves_a_pause_alone(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path, "[roles.leader]\ntakeover_delay = 0\n").nodes
-    wait_for(lambda: told(n1, "who", "leader")[0] == 0, PATIENCE_S, "a leader")
+    wait_for(lambda: told(n1, "who", "leader")[0] == 0, WAIT_LIMIT_S, "a leader")
     assert told(n2, "pause", "leader")[0] == 0
     # A table needs 10 s to recall from a holder that Serf does not know.
     assert run_on(n1, "run", "leader", "--wait-for", "14", "--", "true").returncode == 3
     assert told(n1, "who", "leader")[1]["is_paused"]
     assert told(n2, "resume", "leader")[0] == 0
-    wait_for(lambda: told(n1, "who", "leader")[0] == 0, PATIENCE_S, "a leader")
+    wait_for(lambda: told(n1, "who", "leader")[0] == 0, WAIT_LIMIT_S, "a leader")
 
 
 @pytest.mark.parametrize(
@@ -115,8 +115,8 @@ def test_blocks_and_runs_of_earlier_versions_obey_a_pause(cluster, tmp_path, com
         with pytest.raises(RoleUnfilled):
             polity.pause("web")
         with pytest.raises(RoleLost), polity.hold("web", lease_s=20) as held:  # noqa: PT012
-            pause = pool.submit(polity.pause, "web", force=True, timeout_s=PATIENCE_S)
-            assert not held.wait(PATIENCE_S)
+            pause = pool.submit(polity.pause, "web", force=True, timeout_s=WAIT_LIMIT_S)
+            assert not held.wait(WAIT_LIMIT_S)
             assert not pause.done()
         pause.result()
         assert (polity.query_role("web"), polity.tenure("web").is_paused) == (None, True)
@@ -126,5 +126,5 @@ def test_blocks_and_runs_of_earlier_versions_obey_a_pause(cluster, tmp_path, com
             use(old, exported(commit, tmp_path))
             assert old.polity("run", "web", "--", "true").returncode == 3, commit
         assert polity.resume("web")
-        with polity.hold("web", wait=PATIENCE_S) as held:
+        with polity.hold("web", wait=WAIT_LIMIT_S) as held:
             assert held.valid

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import ledger_of
-from tests.cluster.maintenance import PATIENCE_S, Workload, await_message, configured, line_of, told
+from tests.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.cluster.runs import end, running
 from tests.cluster.waiters import waiting
 from tests.support import clocks
@@ -25,7 +25,7 @@ def problems(node):
 
 def await_problems(node, *expected):
     wait_for(
-        lambda: problems(node) == {*expected}, PATIENCE_S, str(expected), seen=lambda: str(problems(node))
+        lambda: problems(node) == {*expected}, WAIT_LIMIT_S, str(expected), seen=lambda: str(problems(node))
     )
 
 
@@ -33,7 +33,7 @@ def await_reports(node, *names):
     def reporting():
         return tuple(it["node"] for it in told(node, "status")[1]["nodes"] if it["has_report"])
 
-    wait_for(lambda: reporting() == names, PATIENCE_S, "the reports")
+    wait_for(lambda: reporting() == names, WAIT_LIMIT_S, "the reports")
 
 
 def test_a_full_disk_counts_neither_as_a_voter_nor_as_a_standby(cluster, tmp_path):
@@ -87,7 +87,7 @@ def test_a_node_whose_agent_is_dead_says_what_the_others_say(cluster, tmp_path):
     with Workload(tmp_path, n3) as work:
         run = work.serve(n2, "web", "--lease", "5")
         with closing(Ledger.open_existing(str(ledger_of(n1)), "n1")) as ledger:
-            wait_for(lambda: ledger.is_beaten("web"), PATIENCE_S, "the agent to keep the lease")
+            wait_for(lambda: ledger.is_beaten("web"), WAIT_LIMIT_S, "the agent to keep the lease")
         n1.kill_voter()
         run.send_signal(signal.SIGSTOP)
         await_problems(n3, ("idle", None), ("no_spare", None))
@@ -110,7 +110,7 @@ def test_a_drain_brings_back_a_service_that_its_standby_cannot_start(cluster, tm
         work.await_starts("web", ["n1", "n1"])
 
         work.enter_context(running(n2, *broken))
-        wait_for(lambda: waiting(n3, "web") == ["n2"], PATIENCE_S, "n2 to stand by")
+        wait_for(lambda: waiting(n3, "web") == ["n2"], WAIT_LIMIT_S, "n2 to stand by")
         n2.kill_voter()
         n2.start_voter()
         await_problems(n3, ("unfit", "n2"), ("no_standby", None))

@@ -9,7 +9,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.doctor.checks import run_checks
 from tests.cluster.commands import OK, ask, founded
 
-PATIENCE_S = 30
+WAIT_LIMIT_S = 30
 LIFETIME_S = 1.0
 
 
@@ -34,7 +34,7 @@ def test_commands_with_agents_leave_no_error(cluster, monkeypatch):
             return text not in node.serf_log.read_text()[before:]
 
         # On a busy machine a voter may be late, and is then asked by Serf.
-        wait_for(is_quiet, PATIENCE_S, f"a log without {text!r} {words}", seen=node.log_tail)
+        wait_for(is_quiet, WAIT_LIMIT_S, f"a log without {text!r} {words}", seen=node.log_tail)
 
     logs_no("[ERR]", doctor)
     assert "event: query" in node.serf_log.read_text()

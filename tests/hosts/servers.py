@@ -24,7 +24,7 @@ from tests.hosts import recipe_pages
 from tests.hosts.machine import ROOT, SAMPLES, Host, Site, obstacle
 from tests.hosts.package import run
 
-_PATIENCE_S = 300
+_WAIT_LIMIT_S = 300
 _BASE = (
     "systemd-sysv,dbus,libpam-systemd,iproute2,procps,tzdata,"
     "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client"
@@ -119,7 +119,7 @@ def install_checkout(tree: Path) -> None:
 
 
 def do(host: Host, script: str) -> str:
-    return host.do(script, timeout_s=_PATIENCE_S)
+    return host.do(script, timeout_s=_WAIT_LIMIT_S)
 
 
 class Trial:
@@ -139,7 +139,7 @@ class Trial:
         show_starts = f"systemctl show --property=InvocationID {self._units}"
         before = do(self._db1, show_starts)
         for host in self._hosts:
-            output = do(host, f"{self._server.line} --timeout {_PATIENCE_S} 2>&1")
+            output = do(host, f"{self._server.line} --timeout {_WAIT_LIMIT_S} 2>&1")
             self.warnings = re.findall(r"^.*warning: .*$", output, re.MULTILINE)
         self._expect_only_on(self._db1)
         assert do(self._db1, show_starts) == before, "the server was restarted"
@@ -154,7 +154,7 @@ class Trial:
         assert self._term() == term, "the role was given up"
 
     def move(self) -> None:
-        do(self._db1, f"polity transfer {self._role} --to db2 --until-up --timeout {_PATIENCE_S}")
+        do(self._db1, f"polity transfer {self._role} --to db2 --until-up --timeout {_WAIT_LIMIT_S}")
         self._expect_only_on(self._db2)
         self._until(lambda: not self._db1.run("polity status --strict").returncode, "a green status")
         log = do(self._db1, f"polity log {self._role}")
@@ -189,9 +189,9 @@ class Trial:
                 assert not group.read_text(), f"{unit} has processes on {host.name}"
 
     def _until(self, condition: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + _PATIENCE_S
+        deadline = time.monotonic() + _WAIT_LIMIT_S
         while not condition():
-            assert time.monotonic() < deadline, f"waited {_PATIENCE_S} s for {what}"
+            assert time.monotonic() < deadline, f"waited {_WAIT_LIMIT_S} s for {what}"
             time.sleep(1)
 
 

@@ -13,7 +13,7 @@ from tests.support.needs import demand
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 MOUNT = f"[Mount]\nWhat=/run/shared/disk\nWhere={FOLDER}\nOptions=bind\n"
 WEB = "$(docker ps -q --filter label=com.docker.compose.service=web)"
-PATIENCE_S = 150
+WAIT_LIMIT_S = 150
 
 
 class Shop:
@@ -36,8 +36,8 @@ class Shop:
         start = (
             f"systemctl start var-shop.mount; systemctl start docker; {IMPORT_IMAGE}; systemctl start shop"
         )
-        site["db1"].do(start, timeout_s=PATIENCE_S)
-        wait_for(self.starts, PATIENCE_S, "the first start")
+        site["db1"].do(start, timeout_s=WAIT_LIMIT_S)
+        wait_for(self.starts, WAIT_LIMIT_S, "the first start")
 
     def set_policy(self, policy):
         (self.disk / "compose.yaml").write_text(recipe_file("yaml").replace('"no"', f'"{policy}"'))
@@ -51,7 +51,7 @@ class Shop:
 
     def add(self, line):
         for host in self.site.hosts[:2]:
-            output = host.do(f"{line} --timeout {PATIENCE_S} 2>&1", timeout_s=PATIENCE_S)
+            output = host.do(f"{line} --timeout {WAIT_LIMIT_S} 2>&1", timeout_s=WAIT_LIMIT_S)
             assert "to move it too" not in output
         self.wait_until_well()
 
@@ -59,19 +59,19 @@ class Shop:
         self.wait_for_status("polity status --strict")
 
     def wait_for_status(self, script):
-        done = self.site["db3"].run(f"until {script}; do sleep 2; done", timeout_s=PATIENCE_S)
+        done = self.site["db3"].run(f"until {script}; do sleep 2; done", timeout_s=WAIT_LIMIT_S)
         assert done.returncode == 0, self.status()
 
     def expect_start(self, host, fault):
         """The fault must lead to a start on this host, by which time the other has no container."""
         count = len(self.starts())
         fault()
-        wait_for(lambda: self.starts()[count:], PATIENCE_S, f"a start on {host.name}", seen=self.status)
+        wait_for(lambda: self.starts()[count:], WAIT_LIMIT_S, f"a start on {host.name}", seen=self.status)
         assert [other.name for other in self.site.hosts if runs_web(other)] == [host.name]
 
     def transfer(self, host):
-        line = f"polity transfer shop --to {host.name} --until-up --timeout {PATIENCE_S}"
-        self.expect_start(host, lambda: self.site["db3"].do(line, timeout_s=PATIENCE_S))
+        line = f"polity transfer shop --to {host.name} --until-up --timeout {WAIT_LIMIT_S}"
+        self.expect_start(host, lambda: self.site["db3"].do(line, timeout_s=WAIT_LIMIT_S))
 
 
 @pytest.mark.parametrize("is_attached", [False, True], ids=["detached", "attached"])
@@ -99,14 +99,14 @@ def test_a_stack_stays_on_one_node(site_of, compose, is_attached):
     shop.expect_start(db2, lambda: site.pull_plug(db1))
     site.plug_in(db1)
     wait_for(
-        lambda: db1.read(f"{FOLDER}/data/starts"), PATIENCE_S, "Docker to start a stray, without the disk"
+        lambda: db1.read(f"{FOLDER}/data/starts"), WAIT_LIMIT_S, "Docker to start a stray, without the disk"
     )
-    wait_for(lambda: not runs_web(db1), PATIENCE_S, "the end of the stray", seen=shop.status)
+    wait_for(lambda: not runs_web(db1), WAIT_LIMIT_S, "the end of the stray", seen=shop.status)
     shop.wait_for_status("polity status | grep -q 'not protected against split brain on db1'")
 
     shop.wait_for_status("polity who shop --json | grep -q 'waiting.*db1'")
     db1.do(f"docker start {WEB.replace('-q', '-aq')}")
-    wait_for(lambda: not runs_web(db1), PATIENCE_S, "the end of a person's stray", seen=shop.status)
+    wait_for(lambda: not runs_web(db1), WAIT_LIMIT_S, "the end of a person's stray", seen=shop.status)
     assert shop.starts() == ["db1", "db2", "db1", "db2"]
     assert runs_web(db2)
 
@@ -131,5 +131,5 @@ def test_the_engine_moves_with_its_data(site_of, live_restore):
     shop.expect_start(db2, lambda: db1.do("systemctl kill --kill-who=main --signal=KILL docker"))
     shop.wait_for_status("polity status")
     for host in (db1, db2):
-        host.do("polity service remove shop", timeout_s=PATIENCE_S)
+        host.do("polity service remove shop", timeout_s=WAIT_LIMIT_S)
         assert not runs_web(host)

@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from urllib.request import ProxyHandler, build_opener
 
-from tests.machines.site import PATIENCE_S, Site, until
+from tests.machines.site import WAIT_LIMIT_S, Site, until
 from tests.support.browser import Browser
 
 _LISTEN = "127.0.0.1:7380"
@@ -31,7 +31,7 @@ class Monitoring:
         text = ""
         opener = build_opener(ProxyHandler({}))
         with suppress(OSError), self._site.network.inside():
-            text = opener.open(f"http://{_LISTEN}/metrics", timeout=PATIENCE_S).read().decode()
+            text = opener.open(f"http://{_LISTEN}/metrics", timeout=WAIT_LIMIT_S).read().decode()
         found = re.search(r'^polity_mirror_synced_ratio\{role="db"\} (\S+)', text, re.MULTILINE)
         return float(found[1]) if found else -1
 

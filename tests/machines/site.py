@@ -22,7 +22,7 @@ from tests.hosts.package import run
 from tests.machines import guest, image
 from tests.netns.namespace import ENV, Namespace
 
-PATIENCE_S = 600
+WAIT_LIMIT_S = 600
 _CLIENT = image.address(0, 4)
 _VOTER = image.address(0, 3)
 
@@ -36,9 +36,9 @@ _KERNEL_OPTIONS = (
 
 def until(condition: Callable[[], Any], what: str, every_s: float = 1) -> Any:
     """Returns the first true value. Asks seldom, since each question takes time from the machines."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + WAIT_LIMIT_S
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE_S} s for {what}"
+        assert time.monotonic() < deadline, f"waited {WAIT_LIMIT_S} s for {what}"
         time.sleep(every_s)
     return value
 
@@ -124,7 +124,7 @@ class Machine:
 
     def _tell_qemu(self, command: str) -> None:
         with socket.socket(socket.AF_UNIX) as monitor, monitor.makefile() as lines:
-            monitor.settimeout(PATIENCE_S)
+            monitor.settimeout(WAIT_LIMIT_S)
             monitor.connect(str(self._monitor))
             for name in ("qmp_capabilities", command):
                 monitor.sendall(json.dumps({"execute": name}).encode())
@@ -147,14 +147,14 @@ class Machine:
 
     def do(self, script: str) -> str:
         """Runs a script as root. It must succeed; returns its output."""
-        answer = self._ask(script, PATIENCE_S)
+        answer = self._ask(script, WAIT_LIMIT_S)
         said = f"{self.name} # {script[:300]}\n{answer['output']}"
         self._site.note(said)
         assert answer["code"] == 0, f"{said}[exit {answer['code']}]"
         return answer["output"]
 
     def write(self, path: str, content: bytes) -> None:
-        self._ask([path, len(content)], PATIENCE_S, content)
+        self._ask([path, len(content)], WAIT_LIMIT_S, content)
 
     def look(self) -> dict[str, Any] | None:
         """What `guest.look` sees, or None without an answer."""

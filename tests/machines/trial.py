@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from tests.hosts import recipe_pages
 from tests.machines.guest import WEB_PORT
 from tests.machines.judges import Client, Lookout, check_file_system
-from tests.machines.site import PATIENCE_S, Machine, Site, until
+from tests.machines.site import WAIT_LIMIT_S, Machine, Site, until
 
 # The machines reach no registry, so they make the image that the recipe leaves to its reader.
 _IMPORT_IMAGE = f"""
@@ -173,7 +173,7 @@ class Trial:
         machine.do(f"polity service remove {self.role}; sync")
 
     def finish(self) -> str:
-        self.site.polity(f"pause {self.role} --timeout {PATIENCE_S}")
+        self.site.polity(f"pause {self.role} --timeout {WAIT_LIMIT_S}")
         for machine in self.site.machines:
             assert not until(machine.look, machine.name)["work"], f"{machine.name} works during a pause"
         self.site.on_both(self.remove)

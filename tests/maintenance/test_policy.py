@@ -9,9 +9,9 @@ from polity_cli.errors import StillWorking
 from polity_cli.maintenance.evacuation import DrainRequest, Evacuation
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NodeChecks
-from polity_cli.maintenance.patience import soon
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin import Pinning
+from polity_cli.maintenance.retry_loop import soon
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.view import policy, reader
 from polity_cli.view.objections import Concern

@@ -9,9 +9,9 @@ from polity_cli.consensus.tenure import PAUSED, VACANT
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
-from polity_cli.maintenance import arrival, patience, transfer_target
-from polity_cli.maintenance.patience import RetryLoop, soon
+from polity_cli.maintenance import arrival, retry_loop, transfer_target
 from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.maintenance.retry_loop import RetryLoop, soon
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
 from polity_cli.status.role_log import LoggedMove, move_of
@@ -37,7 +37,7 @@ def reports(monkeypatch):
 @pytest.fixture
 def cluster(simulated, reports):
     made = simulated(3)
-    made.keep_time_of(arrival, patience, transfer_target)
+    made.keep_time_of(arrival, retry_loop, transfer_target)
     n1 = made.session("n1")
     uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, soon())
     made.session("n2").renew_place("db", Place("n2", 0, 2, 0), 600, deadline=soon())

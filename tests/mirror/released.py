@@ -17,6 +17,7 @@ _RELEASED = "polity_cli.units.storage.released_mirror"
 _RENAMED = {
     "Flaw": "ServiceProblem",
     "wire.ties": "wire.managed_services",
+    "patience_s": "wait_limit_s",
 }
 """The current spelling of names that the release's mirror code shares with other packages and the tests."""
 

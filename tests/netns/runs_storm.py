@@ -55,7 +55,7 @@ _ORDERS = 0.4
 """Probability of an additional recall or transfer."""
 _LOOK_S = 0.1
 _LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
-_PATIENCE_S = 150.0
+_WAIT_LIMIT_S = 150.0
 """Old releases answer with the bound of the beats, and a change of the voters lengthens it."""
 _BEATS_S = 4.0
 """How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
@@ -354,7 +354,7 @@ def runs_storm(
             injector.undo()
             cluster.heal()
             _wait_at_work(runs, boottime_s())
-            wait_for(jobs.are_over, _PATIENCE_S, "all slots to be run")
+            wait_for(jobs.are_over, _WAIT_LIMIT_S, "all slots to be run")
             verdict = runs.judge(instant_s=INSTANT_S)
             slots = jobs.judge()
             assert injector.beaten, "no fault has hit a holder that only beats had renewed"
@@ -373,4 +373,4 @@ def _wait_at_work(runs: SupervisedRuns, since_s: float) -> None:
         runs.restart()
         return all(runs.at_work(role, since_s=since_s) for role in POSTS)
 
-    wait_for(at_work, _PATIENCE_S, "both roles to be run")
+    wait_for(at_work, _WAIT_LIMIT_S, "both roles to be run")

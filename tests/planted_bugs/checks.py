@@ -29,7 +29,7 @@ from tests.simulation.scripted import Scenario
 from tests.simulation.shrink import shorten
 from tests.simulation.sqlite_ledgers import SqliteLedgers
 
-PATIENCE_S = 3.0
+WAIT_LIMIT_S = 3.0
 """For shortening a schedule."""
 
 
@@ -95,7 +95,7 @@ class RandomSchedules:
                     effort = f"{seed + 1:,} schedule{'s' if seed else ''}"
                     if not with_trace:
                         return Finding(effort, str(violation))
-                    short = shorten(seed, self.shape, ledgers=ledgers, patience_s=PATIENCE_S)
+                    short = shorten(seed, self.shape, ledgers=ledgers, wait_limit_s=WAIT_LIMIT_S)
                     return Finding(effort, short.violation, tuple(short.transcript))
         return Finding(f"{self.most:,} schedules")
 

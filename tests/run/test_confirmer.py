@@ -203,7 +203,7 @@ def test_a_role_that_is_lost_does_not_hold_up_the_others(world):
     world.at(3, accept, world.agents["n2"].ledger, 1, RECALLED, "", "job")
     world.at(3, world.silent.add, "n3")
     world.run(11)
-    assert confirmed_s[1:] == pytest.approx([2.5, 5, 7.5, 10], abs=TEN.patience_s)
+    assert confirmed_s[1:] == pytest.approx([2.5, 5, 7.5, 10], abs=TEN.wait_limit_s)
     assert [it.role for it in world.renewers] == ["job"]
 
 
@@ -214,7 +214,7 @@ def test_a_renewer_runs_while_beats_fail(world, fault):
     world.at(7, getattr(world, fault).clear)
     world.run(14)
     (renewer,) = world.renewers
-    assert renewer.started_s == 5 + TEN.patience_s
+    assert renewer.started_s == 5 + TEN.wait_limit_s
     assert 7 < confirmed_s[2] < renewer.stopped_s < 10
 
 
@@ -298,7 +298,7 @@ def test_a_renewer_that_cannot_be_started_is_tried_again(world):
     world.has_agent, world.free_threads = False, 0
     world.at(3, setattr, world, "free_threads", 1)
     world.run(5)
-    assert [3 <= it.started_s <= 3 + TEN.patience_s for it in world.renewers] == [True]
+    assert [3 <= it.started_s <= 3 + TEN.wait_limit_s for it in world.renewers] == [True]
 
 
 def test_a_stopped_role_is_beaten_no_more(world):

@@ -173,11 +173,11 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
     assert {*seen, look()} == {takeover.LeaseVerdict.UNKNOWN}
 
 
-@pytest.mark.parametrize(("lease_s", "patience_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
-def test_a_holder_without_a_lease_gets_time_for_its_first(cluster, lease_s, patience_s):
+@pytest.mark.parametrize(("lease_s", "wait_limit_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
+def test_a_holder_without_a_lease_gets_time_for_its_first(cluster, lease_s, wait_limit_s):
     n2_holds(cluster)
     job = NIGHTLY._replace(bounds=Bounds.of_lease(lease_s))
-    assert patience_s < acquire(cluster, job).confirmed_s < patience_s + 3.5
+    assert wait_limit_s < acquire(cluster, job).confirmed_s < wait_limit_s + 3.5
 
 
 def test_a_holder_that_uses_its_slot_at_the_last_moment_keeps_the_role(cluster):

@@ -12,7 +12,7 @@ from polity_cli.system.clock import Deadline
 from tests.judges.operation import Violation
 from tests.simulation.checker import Checker
 
-PATIENCE_S = 1.5
+WAIT_LIMIT_S = 1.5
 
 
 def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) -> None:
@@ -27,7 +27,7 @@ def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) 
     port = net.port(home)
     try:
         found = queries.list_holders(
-            Broadcaster(port, clock=net.clock, rng=rng), known, deadline=Deadline(PATIENCE_S, net.clock)
+            Broadcaster(port, clock=net.clock, rng=rng), known, deadline=Deadline(WAIT_LIMIT_S, net.clock)
         )
     except NoQuorum:
         found = None

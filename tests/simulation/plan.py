@@ -259,7 +259,7 @@ def draw_operations(rng: Random, n: int, size: int, roles: tuple[str, ...]) -> t
     death = some((0.0, 0.0, 0.15, 0.4))
     reads = some((1, 1, 3))
     fast = some((1.0, 1.0, 1.0, 3.0))
-    patience_s = some((1.0, 2.0, 5.0))
+    wait_limit_s = some((1.0, 2.0, 5.0))
     begins = sorted(span_s * rng.random() for _ in range(size))
     operations = []
     for number, at_s in enumerate(begins):
@@ -286,7 +286,7 @@ def draw_operations(rng: Random, n: int, size: int, roles: tuple[str, ...]) -> t
                 at_least=rng.randrange(n + 1) if chance() < 0.1 else 0,
                 pace=RetryTiming(reads=reads, asks=rng.randrange(1, 4)),
                 rate=1.0 if chance() < 0.5 else fast,
-                limit_s=patience_s * (0.2 + chance()),
+                limit_s=wait_limit_s * (0.2 + chance()),
                 dies_after=1 + int(rng.expovariate(0.15)) if chance() < death else None,
             )
         )

@@ -29,8 +29,8 @@ ROUND_TRIPS = 8
 ROUND_TRIPS_AFTER_CHANGES = 20
 """An operation may have to learn newer electorates first."""
 
-PATIENCE_S = 12.0
-CHANGE_PATIENCE_S = 40.0
+WAIT_LIMIT_S = 12.0
+CHANGE_WAIT_LIMIT_S = 40.0
 
 CHANGES = 4
 """More than a lone coordinator needs: to finish one reconfiguration, to make its own, and to be overtaken."""
@@ -133,13 +133,13 @@ def _check_alone(
             0,
             RetryTiming(),
             1.0,
-            PATIENCE_S,
+            WAIT_LIMIT_S,
             None,
         )
     )
     op = schedule.operations[-1]
     most = ROUND_TRIPS_AFTER_CHANGES if schedule.has_changes else ROUND_TRIPS
-    net.run(net.now_s + PATIENCE_S, done=lambda: not op.is_active or op.state.round_trips > most)
+    net.run(net.now_s + WAIT_LIMIT_S, done=lambda: not op.is_active or op.state.round_trips > most)
     outcome: Outcome | None = op.outcome
     if schedule.has_changes or (may_fail and outcome and outcome.verdict is Verdict.UNKNOWN):
         net.run(net.now_s + 1.0)  # until the announcement has arrived
@@ -155,9 +155,9 @@ def _finish_changes(schedule: RandomSchedule, home: int) -> None:
     for turn in range(CHANGES):
         net.clear()
         target = None if known.is_joint else goal
-        planned = PlannedChange(60 + turn, 0.0, home, target, False, 1.0, CHANGE_PATIENCE_S, None)
+        planned = PlannedChange(60 + turn, 0.0, home, target, False, 1.0, CHANGE_WAIT_LIMIT_S, None)
         op = schedule.begin_change(planned, known)
-        net.run(net.now_s + CHANGE_PATIENCE_S, done=lambda op=op: not op.is_active)
+        net.run(net.now_s + CHANGE_WAIT_LIMIT_S, done=lambda op=op: not op.is_active)
         outcome = op.outcome
         if outcome is None or outcome.verdict in _UNFINISHED:
             raise Violation(f"L1: a change is stuck, alone with all voters: {outcome}, {op.state.phase}")

@@ -49,7 +49,7 @@ FAULTS_WITH_CHANGES_S = 14.0
 """How long the faults last: some seconds more than operations begin."""
 
 FAILOVER_POLL_S = 0.1
-FAILOVER_PATIENCE_S = 2.0
+FAILOVER_WAIT_LIMIT_S = 2.0
 
 
 class Ledgers(Protocol):
@@ -145,7 +145,7 @@ class RandomSchedule:
         """Begin an operation; one that uses a slot does so in the tenure that was `won`."""
         if planned.failover:
             tenure = self.net.ledger(f"n{planned.home}").view(planned.role)[1].confirmed
-            if tenure.is_vacant and self.net.now_s < planned.at_s + FAILOVER_PATIENCE_S:
+            if tenure.is_vacant and self.net.now_s < planned.at_s + FAILOVER_WAIT_LIMIT_S:
                 later_s = self.net.now_s + FAILOVER_POLL_S
                 self.net.call_at(later_s, self.begin, planned, node=f"n{planned.home}")
                 return

@@ -19,7 +19,7 @@ from tests.simulation.plan import Plan, PlannedChange, PlannedEvent, PlannedOper
 from tests.simulation.random_schedule import Ledgers, RandomSchedule
 from tests.simulator.faults import Caller, Fault, Parcel, Route, Way
 
-PATIENCE_S = 20.0
+WAIT_LIMIT_S = 20.0
 
 
 class ParcelName(NamedTuple):
@@ -135,13 +135,13 @@ def shorten(
     shape: str,
     *,
     ledgers: Callable[[], Ledgers | None] = lambda: None,
-    patience_s: float = PATIENCE_S,
+    wait_limit_s: float = WAIT_LIMIT_S,
 ) -> Shortened:
     """The shortest schedule found that breaks the promise which this one breaks.
 
-    The search takes `patience_s` of processor time at most.
+    The search takes `wait_limit_s` of processor time at most.
     """
-    return _Shortener(seed, shape, ledgers, time.process_time() + patience_s).run()
+    return _Shortener(seed, shape, ledgers, time.process_time() + wait_limit_s).run()
 
 
 class _Shortener:

@@ -32,14 +32,14 @@ def first_violation(shape: str) -> tuple[int, Violation]:
 def test_what_is_left_is_short_and_breaks_the_same_promise(bug, shape, most, monkeypatch):
     all_bugs()[bug].plant(monkeypatch)
     seed, violation = first_violation(shape)
-    short = shorten(seed, shape, patience_s=600)
+    short = shorten(seed, shape, wait_limit_s=600)
     print(short)
     assert short.violation[:3] == str(violation)[:3]
     assert short.kept <= most
     assert short.kept < short.of
     assert short.transcript
     assert str(short).startswith(f"shortened from {short.of} decisions to {short.kept}:")
-    assert shorten(seed, shape, patience_s=600) == short
+    assert shorten(seed, shape, wait_limit_s=600) == short
 
 
 def test_the_recorded_deliveries_replay_a_schedule():
@@ -64,6 +64,6 @@ def test_there_is_nothing_to_shorten_where_nothing_is_broken():
 def test_shortening_ends_when_its_time_is_over(monkeypatch):
     all_bugs()["fast_quorum_is_the_classic_one"].plant(monkeypatch)
     seed, violation = first_violation("3")
-    short = shorten(seed, "3", patience_s=0)
+    short = shorten(seed, "3", wait_limit_s=0)
     assert short.violation[:3] == str(violation)[:3]
     assert short.kept > shorten(seed, "3").kept

@@ -292,7 +292,7 @@ def test_a_repeat_goes_to_the_voters_that_owe_no_answer(network, link, serf):
 
 @pytest.mark.parametrize(("is_holder", "queries"), [(True, 1), (False, 0)])
 def test_only_a_holder_takes_a_slow_agent_for_hanging(network, serf, is_holder, queries):
-    network._patience_s = direct.AGENT_PATIENCE_S
+    network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
     serf.is_for_holder = is_holder
     network.ask(READ, again=False)
     network.listen(0.8)
@@ -300,7 +300,7 @@ def test_only_a_holder_takes_a_slow_agent_for_hanging(network, serf, is_holder, 
 
 
 def test_a_question_that_is_asked_only_once_gets_past_an_agent_that_hangs(network, serf, clock):
-    network._patience_s = direct.AGENT_PATIENCE_S
+    network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
     voters = Broadcaster(network, clock=lambda: clock.now_s)
     list(voters.answers(READ, Deadline(5, voters.clock), lambda asks: asks >= 1))
     assert serf.asked == [(READ, False)]

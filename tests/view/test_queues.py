@@ -7,7 +7,7 @@ from polity_cli.client import uses
 from polity_cli.client.merged_queues import merged_places
 from polity_cli.consensus.places import Place, UnfitNote
 from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.maintenance.patience import soon
+from polity_cli.maintenance.retry_loop import soon
 from polity_cli.run.pins import contenders
 from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.work_lock import strays

@@ -31,7 +31,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_blocked_hook, explain_blocked_port, explain_stopped_agent
 from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.maintenance.patience import RetryLoop
+from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S, hung_disk
@@ -108,7 +108,7 @@ class Invocation:
         self.interruption.defer_signals()
         return session
 
-    def patience(self) -> RetryLoop:
+    def retry_loop(self) -> RetryLoop:
         """Return a retry loop for waiting on other nodes. It prints each reason for waiting to stderr."""
         self.connect()
         self.close()

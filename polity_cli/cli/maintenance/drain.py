@@ -7,7 +7,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
 from polity_cli.cli.common.terminal import printable
 from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.patience import TIMEOUT_S
+from polity_cli.maintenance.retry_loop import TIMEOUT_S
 
 
 @click.command(
@@ -42,7 +42,7 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     """
     work = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:
-        work.run(invocation.patience())
+        work.run(invocation.retry_loop())
         data = {
             "outcome": "drained",
             "node": work.node,

@@ -6,8 +6,8 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.terminal import printable
-from polity_cli.maintenance.patience import TIMEOUT_S
 from polity_cli.maintenance.pause import Pause
+from polity_cli.maintenance.retry_loop import TIMEOUT_S
 
 
 @click.command(
@@ -42,7 +42,7 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     """
     work = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:
-        work.run(invocation.patience())
+        work.run(invocation.retry_loop())
         data = {
             "outcome": "paused",
             "role": work.role,

@@ -75,7 +75,7 @@ def pin(
     node_name = None if on is None else check_name(on, "node name", MAX_NODE_BYTES)
     work = Pinning(roles, reason, node_name, no_start=no_start)
     with open_invocation("pin", options) as invocation:
-        work.run(invocation.patience())
+        work.run(invocation.retry_loop())
         for warning in work.warnings:
             terminal.say(f"warning: {warning}")
         lines = [

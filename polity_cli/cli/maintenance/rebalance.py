@@ -6,8 +6,8 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.errors import StillWorking
-from polity_cli.maintenance.patience import TIMEOUT_S
 from polity_cli.maintenance.rebalance import Rebalance, SeatMove
+from polity_cli.maintenance.retry_loop import TIMEOUT_S
 
 
 @click.command(
@@ -38,9 +38,9 @@ def rebalance(dry_run: bool, options: Options) -> int:
         failure = None
         try:
             if dry_run:
-                invocation.patience().until(work.preview)
+                invocation.retry_loop().until(work.preview)
             else:
-                work.run(invocation.patience())
+                work.run(invocation.retry_loop())
         except StillWorking as error:
             failure = error
         lines = [_line(move, "would move" if dry_run else "moved") for move in work.moves]

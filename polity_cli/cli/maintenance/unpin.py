@@ -41,7 +41,7 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     check_choice(roles, is_all=is_all)
     work = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
-        work.run(invocation.patience())
+        work.run(invocation.retry_loop())
         for warning in work.warnings:
             terminal.say(f"warning: {warning}")
         lines = [

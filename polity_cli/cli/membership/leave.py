@@ -33,7 +33,7 @@ def leave(options: Options) -> int:
     """
     with open_invocation("leave", options) as invocation:
         retirement = NodeRetirement(invocation.settings, invocation.deadline)
-        retirement.run(invocation.patience())
+        retirement.run(invocation.retry_loop())
         data = {
             "outcome": "left",
             "node": retirement.node,

@@ -20,7 +20,7 @@ from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import error_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.maintenance.patience import TIMEOUT_S, RetryLoop
+from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import (
     Transfer,
     TransferRequest,
@@ -96,11 +96,11 @@ def transfer(
             has_moved = outcome.verdict is Verdict.TRANSFERRED
             lines.append(_result(role, outcome.tenure, previous, has_moved=has_moved))
             if until_up:
-                patience = _patience(invocation)
+                retry_loop = _retry_loop(invocation)
                 for line in note.splitlines():  # The wait may be long, and may end in an error.
                     say(line)
                 note = ""
-                arrival = work.await_service(patience, outcome)
+                arrival = work.await_service(retry_loop, outcome)
                 lines.append(arrival.doubt or f"{arrival.seat} is up on {outcome.tenure.holder}")
         data = {
             **holder_and_term(outcome.tenure),
@@ -111,7 +111,7 @@ def transfer(
 
 
 def _after_jobs(invocation: Invocation, work: Transfer, role: str) -> RoleOutcome:
-    outcome = work.attempt_after_jobs(_patience(invocation), role)
+    outcome = work.attempt_after_jobs(_retry_loop(invocation), role)
     session = invocation.connect()
     error = error_of((Purpose.TRANSFER, role), outcome, session.electorate(), session.members())
     return RoleOutcome(role, outcome, error, invocation.seconds())
@@ -123,8 +123,8 @@ def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool)
     return f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"
 
 
-def _patience(invocation: Invocation) -> RetryLoop:
+def _retry_loop(invocation: Invocation) -> RetryLoop:
     """Return the retry loop for a wait, which has a longer default time limit than the transfer itself."""
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)
-    return invocation.patience()
+    return invocation.retry_loop()

@@ -33,7 +33,7 @@ from polity_cli.system.threads import start_thread
 
 _SMALLEST = 3
 _LARGEST = 50
-_PATIENCE_S = 60
+_WAIT_LIMIT_S = 60
 """How long the tour waits for the agents to start, or for a line of a service."""
 _SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
 
@@ -147,8 +147,8 @@ class Tour:
 
     def found(self, cluster: DevCluster) -> None:
         """Make all nodes voters."""
-        command = f"found --expect {cluster.size} --wait --timeout {_PATIENCE_S}"
-        done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _PATIENCE_S)
+        command = f"found --expect {cluster.size} --wait --timeout {_WAIT_LIMIT_S}"
+        done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _WAIT_LIMIT_S)
         if done.returncode:
             raise UnexpectedResult(f"the cluster could not be bootstrapped:\n{done.stderr}")
         self.say(
@@ -219,7 +219,7 @@ class Tour:
         self.follow(holder, until="has lost web")
         self.show(holder.node, "who web --timeout 2", expect=5)
         self.say("\nThe crashed nodes restart and read their votes from disk. The quorum is back:")
-        cluster.heal(timeout_s=_PATIENCE_S)
+        cluster.heal(timeout_s=_WAIT_LIMIT_S)
         self.show(cluster.nodes[1], "run web --wait --lease 3 -- echo serving again", expect=0)
 
     def wait(self, cluster: DevCluster, address: str) -> None:
@@ -274,7 +274,7 @@ class Tour:
 
     def follow(self, service: BackgroundRun, *, until: str) -> None:
         """Print the service's output up to the line that contains `until`. Raises UnexpectedResult."""
-        deadline = Deadline(_PATIENCE_S)
+        deadline = Deadline(_WAIT_LIMIT_S)
         line = ""
         while until not in line:
             try:

@@ -129,7 +129,7 @@ def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> 
     return any(term > (run.term or 0) for term in gaps)
 
 
-def _patience_s(job: Job, conflict: PolityError) -> float:
+def _wait_limit_s(job: Job, conflict: PolityError) -> float:
     """Return how long a run that has not started waits for another node to use the slot."""
     if job.wait or not isinstance(conflict, NotFit):
         return 0.0
@@ -196,15 +196,15 @@ class Attempts:
         if job.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
-            error = self._await_use(job, error, min(_patience_s(job, error), self._left_s()))
+            error = self._await_use(job, error, min(_wait_limit_s(job, error), self._left_s()))
         if error.is_news or isinstance(error, SlotPaused) or not job.retries:
             raise error
 
-    def _await_use(self, job: Job, why: PolityError, patience_s: float) -> SlotTaken:
+    def _await_use(self, job: Job, why: PolityError, wait_limit_s: float) -> SlotTaken:
         """Wait for another node to use the slot. Return an error that says whether one did."""
-        until_s = monotonic() + patience_s
-        if patience_s > 0:
-            self._frontend.report(f"{why}; waiting {patience_s:.0f} s for another node to start")
+        until_s = monotonic() + wait_limit_s
+        if wait_limit_s > 0:
+            self._frontend.report(f"{why}; waiting {wait_limit_s:.0f} s for another node to start")
         with self._closing_follower():
             while True:
                 with suppress(*_PASSING), self._session() as session:  # in doubt, report

@@ -209,12 +209,12 @@ class AddressKeeper:
             cards.set(address, card, lifetime_s)
         except (NoInterface, OSError) as error:
             _renew(cards, address, lifetime_s)
-            return _AddressFailure(error, boottime_s() + self._patience_s(address))
+            return _AddressFailure(error, boottime_s() + self._wait_limit_s(address))
         with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
             self._announcer.announce(address.ip, card)
         return None
 
-    def _patience_s(self, address: Address) -> float:
+    def _wait_limit_s(self, address: Address) -> float:
         """Return how long to wait for a card. A restart of the network is worth that, a pulled cable not."""
         if not self._were_all_set:
             return 0.0

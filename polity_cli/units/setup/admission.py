@@ -266,13 +266,13 @@ def _changed_lasting_members(service: ManagedService, definition: Definition) ->
 
 
 def _check_holder_has_lock(session: Session, role: str, interruption: Stop, timeout_s: float) -> None:
-    patience = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
+    deadline = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
     while True:
         tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
         is_elsewhere = tenure.is_leased and tenure.holder != session.node
         if not is_elsewhere or session.tenure_of(lock_of(role)).holder:
             return
-        if not patience.left_s() or interruption.wait(_POLL_S):
+        if not deadline.left_s() or interruption.wait(_POLL_S):
             raise Unfit(
                 f"refusing to add the service: {tenure.holder} runs {role} with `polity run` or an older "
                 "version, which does not verify that the service has stopped",

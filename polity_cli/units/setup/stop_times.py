@@ -22,8 +22,8 @@ def stop_times(
         return []
     times = ", and ".join(_own_time(unit, state) for unit, state in states.items())
     planned = f"in a planned stop, polity waits {times}"
-    if definition.patience_s < inf:
-        planned += f", but at most {definition.patience_s:g} s in total"
+    if definition.wait_limit_s < inf:
+        planned += f", but at most {definition.wait_limit_s:g} s in total"
     return [
         planned,
         *_after_failure(definition, states),

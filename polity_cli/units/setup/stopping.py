@@ -43,7 +43,7 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
     if before.holds and before.takes_orders:
         _step_down(service, before)
     stopping = run_in_thread("polity stop", partial(_stop_unit, service))
-    Stop().wait(members.definition.patience_s, until=stopping)
+    Stop().wait(members.definition.wait_limit_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
         control.note_stop_cause(service, f"{cause}; {reasons.WORK_KILLED}")
         members.look()
@@ -62,7 +62,7 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
 def _step_down(service: ManagedService, supervisor: SupervisorState) -> None:
     """Let the supervisor decide between this stop and a pin of the same moment. Raises Pinned."""
     with suppress(TimeoutError):
-        if not control.order(service, control.ControlCommand.STEP_DOWN, Deadline(request_rules.PATIENCE_S)):
+        if not control.order(service, control.ControlCommand.STEP_DOWN, Deadline(request_rules.WAIT_LIMIT_S)):
             return
     try:
         supervisor.check_unpinned()
@@ -86,9 +86,9 @@ def _give_way_to_pin(service: ManagedService, supervisor: SupervisorState, stopp
 
 def _start_again(units: list[str]) -> bool:
     """Start pinned units, which a supervisor leaves to a person. Returns whether all of them run."""
-    patience = Deadline(_RETURN_S)
+    deadline = Deadline(_RETURN_S)
     with suppress(Unfit):
-        while patience.left_s():
+        while deadline.left_s():
             systemd.systemctl("start", "--", *units)  # does nothing until a unit has its turn
             if all(map(is_active, units)):
                 return True
@@ -111,7 +111,7 @@ def _stop_unit(service: ManagedService) -> None:
 
 def end_members(members: Members) -> str:
     """Stop the members while no supervisor runs. Returns what is left."""
-    patience = Deadline(members.definition.patience_s)
+    deadline = Deadline(members.definition.wait_limit_s)
     with closing(Removal(members)) as removal:
         while True:
             with suppress(TimeoutError):
@@ -119,7 +119,7 @@ def end_members(members: Members) -> str:
                 return ""
             if removal.is_stuck:
                 return removal.left
-            if not patience.left_s():
+            if not deadline.left_s():
                 removal.kill()
 
 

@@ -110,9 +110,9 @@ class SupervisorState(NamedTuple):
 
 def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorState:
     """Ask a supervisor what it does, and wait for one that cannot say that yet. Raises Unfit."""
-    patience = Deadline(limit_s)
+    deadline = Deadline(limit_s)
     while (state := look_at(service)) is None:
-        if not patience.left_s():
+        if not deadline.left_s():
             raise Unfit(
                 f"{service.supervisor} is not responding",
                 hint=f"see `systemctl status {shell_word(service.supervisor)}`, and run this command again",

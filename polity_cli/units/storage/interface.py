@@ -37,7 +37,7 @@ class Storage(ABC):
 
     check_s = 5.0
     """Between two checks."""
-    patience_s = 30.0
+    wait_limit_s = 30.0
     """A call that takes longer counts as hanging: a standby is unfit, and a start fails."""
     needs_release = False
     """Whether a stop waits for `release`, and so for any call that hangs."""

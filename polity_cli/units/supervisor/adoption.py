@@ -38,7 +38,7 @@ class Adoption:
         self._job = job
         self._free_locks: dict[str, Tenure] = {}
         """The tenure at which each lock was first seen to be unused by other nodes."""
-        self._patience = Deadline(LIMIT_S)
+        self._deadline = Deadline(LIMIT_S)
         self._facts = AdoptionFacts()
 
     def facts(self, lock: LeaseFacts | None) -> AdoptionFacts:
@@ -54,7 +54,7 @@ class Adoption:
         if self._facts.is_checked and stop.wait(RETRY_S):
             return
         why = "acquiring the role took too long"
-        while self._patience.left_s() and not stop.is_set():
+        while self._deadline.left_s() and not stop.is_set():
             try:
                 with client.session(stop, QUERY_TIMEOUT_S) as session:
                     why = self.obstacle(session)

@@ -112,7 +112,7 @@ class StorageKeeper:
 
     @property
     def _hangs(self) -> bool:
-        return boottime_s() > self._called_s + (self._storage or Storage).patience_s
+        return boottime_s() > self._called_s + (self._storage or Storage).wait_limit_s
 
     # Act
 

@@ -64,7 +64,7 @@ def test_a_faulty_command_is_found(stage, trial, claim, node, script):
 
 def test_a_status_with_the_wrong_holder_is_found(stage, trial, monkeypatch):
     falsify_status(monkeypatch, stage, r'"holders": ?\["db1"', '"holders": ["db2"')
-    trial.patience_s = 1
+    trial.wait_limit_s = 1
     with pytest.raises(Finding, match="O5: status calls web running"):
         trial.take(Step((polity("clear", "db1", "web", role="web"),)))
 
@@ -72,13 +72,13 @@ def test_a_status_with_the_wrong_holder_is_found(stage, trial, monkeypatch):
 def test_a_hint_that_does_not_help_is_found(stage, trial, monkeypatch):
     falsify_status(monkeypatch, stage, "systemctl start", "systemctl status")
     trial.take(Step((Action("stop", "db1", ("systemctl", "stop", "web"), "web"),)))
-    trial.patience_s = 1
+    trial.wait_limit_s = 1
     with pytest.raises(Finding, match="O6: web runs nowhere"):
         trial.heal()
 
 
 def test_a_service_that_returns_only_after_a_hint_is_found(stage, trial):
     trial.take(Step((Action("crash", "db1", ("systemctl", "stop", "web"), "web"),)))
-    trial.patience_s = 1
+    trial.wait_limit_s = 1
     with pytest.raises(Finding, match="O8: web does not return"):
         trial.heal()

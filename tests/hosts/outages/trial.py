@@ -46,7 +46,7 @@ class Patience:
 class Trial:
     """Prints each step, and writes it to `record`. Its methods raise Finding."""
 
-    patience_s = 100
+    wait_limit_s = 100
     """After failed starts, a standby waits for up to a minute."""
 
     def __init__(self, stage: Stage, lookout: Lookout, record: TextIO | None = None) -> None:
@@ -106,8 +106,8 @@ class Trial:
         while action := next((action for action in end_faults(self.view) if action not in tried), None):
             tried.add(action)
             self.take(Step((action,)), "heal")
-        patience = Patience(self.patience_s)
-        while any(judges.not_returned(self.view)) and not patience.is_over():
+        retry_loop = Patience(self.wait_limit_s)
+        while any(judges.not_returned(self.view)) and not retry_loop.is_over():
             time.sleep(2)
             self._await_rest()
         _check(judges.not_returned(self.view))
@@ -116,7 +116,7 @@ class Trial:
     def _apply_remedies(self) -> None:
         """Tries each remedy once, and again when other errors show: it may have come too early."""
         tried_by_errors = {}
-        patience = Patience(self.patience_s)
+        retry_loop = Patience(self.wait_limit_s)
         while True:
             errors = [problem for problem in self.view.problems if problem["level"] == "error"]
             subjects = frozenset((error["kind"], error["role"]) for error in errors)
@@ -124,8 +124,8 @@ class Trial:
             if action := next((action for action in remedies(self.view) if action not in tried), None):
                 tried.add(action)
                 self.take(Step((action,)), "heal")
-                patience = Patience(self.patience_s)
-            elif any(judges.missing_work(self.view)) and not patience.is_over():
+                retry_loop = Patience(self.wait_limit_s)
+            elif any(judges.missing_work(self.view)) and not retry_loop.is_over():
                 time.sleep(2)
                 self._await_rest()
             else:
@@ -197,9 +197,9 @@ class Trial:
 
     def _await_rest(self) -> None:
         """A status costs much processor time, so it is asked for seldom while the machines stay the same."""
-        patience = Patience(self.patience_s)
+        retry_loop = Patience(self.wait_limit_s)
         for attempt in itertools.count():
-            is_last = patience.is_over()
+            is_last = retry_loop.is_over()
             machines = self._stage.machines()
             self._look()
             _check(self._lookout.findings())

@@ -249,7 +249,7 @@ DIRECTED = {
         RunPlan(5.6, "n1"),
     ),
     "an_unused_role_is_given_back_as_released": plan_of(
-        *_OUSTED, RunPlan(6.0, "n1", patience_s=2.0), RunPlan(9.0, "n2")
+        *_OUSTED, RunPlan(6.0, "n1", wait_limit_s=2.0), RunPlan(9.0, "n2")
     ),
     "a_role_that_was_taken_over_gets_no_new_term": plan_of(
         # Two containers run the same command after their node was elected by hand.
@@ -289,7 +289,9 @@ DIRECTED = {
 
 UNUSED_SLOTS = (
     # The first winner is interrupted while it waits for the command on n0.
-    plan_of(*_OUSTED, RunPlan(6.0, "n1", slot="monday", patience_s=2.0), RunPlan(20.0, "n2", slot="monday")),
+    plan_of(
+        *_OUSTED, RunPlan(6.0, "n1", slot="monday", wait_limit_s=2.0), RunPlan(20.0, "n2", slot="monday")
+    ),
     DIRECTED["a_command_begins_although_it_is_unknown_whether_its_slot_is_used"],
     # The first winner gives up in doubt. Only its agent can give the role back, while another run waits.
     plan_of(

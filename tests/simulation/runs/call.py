@@ -130,7 +130,7 @@ class Call:
             self.watchdog.obey("signal")
             self.runner.unstick()
 
-    def lose_patience(self) -> None:
+    def stop_waiting(self) -> None:
         if self.watchdog is None and not self.is_over:
             self._environment.tell(self.name, "took too long to start its command, and is stopped")
             self.stop()

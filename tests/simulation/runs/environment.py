@@ -26,7 +26,7 @@ from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.failover import schedule
-from polity_cli.maintenance import patience
+from polity_cli.maintenance import retry_loop
 from polity_cli.run import confirmer, run_locks, runner, waiter
 from polity_cli.system import clock
 from polity_cli.system.log import logger
@@ -134,7 +134,7 @@ class Environment:
         patch.setattr(run_locks, "time", time.time)  # it reads the ages of real files
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
         patch.setattr(gate, "_is_starved", lambda limit_s: False)
-        for module in (waiter, patience):
+        for module in (waiter, retry_loop):
             patch.setattr(module, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.

@@ -25,7 +25,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, soon
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.status.status import Status

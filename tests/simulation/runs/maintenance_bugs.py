@@ -21,8 +21,8 @@ from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import LeavingCommands
 from polity_cli.maintenance.evacuation import Evacuation
 from polity_cli.maintenance.node_checks import NodeChecks
-from polity_cli.maintenance.patience import soon
 from polity_cli.maintenance.pause import Pause
+from polity_cli.maintenance.retry_loop import soon
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run

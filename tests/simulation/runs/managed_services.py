@@ -27,9 +27,9 @@ from typing import NamedTuple
 
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
-from polity_cli.maintenance.patience import RetryLoop
 from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin import Pinning, Unpinning
+from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership import rescue
 from polity_cli.run import disk_pins, pins, work_lock
 from polity_cli.run.job import HealthCheck
@@ -322,22 +322,22 @@ class ServiceSimulation(Simulation):
         self._helpers.append(Process(self.environment.net, f"user {len(self._helpers)} on {node}", node, run))
         self._commands.append(self._helpers[-1])
 
-    def _pause(self, patience):
-        Pause(ROLE, 1, "", force=False).run(patience)
+    def _pause(self, retry_loop):
+        Pause(ROLE, 1, "", force=False).run(retry_loop)
         self._stays_paused = not self._resumes
 
-    def _resume(self, patience):
+    def _resume(self, retry_loop):
         def step(session):
             resume(session, ROLE, "", Deadline(5))
 
         self._stays_paused = False
         self._resumes += 1
-        patience.until(step)
+        retry_loop.until(step)
 
-    def _pin(self, patience, on=None, roles=(ROLE,)):
+    def _pin(self, retry_loop, on=None, roles=(ROLE,)):
         unpins = None if self._unpinning else self._unpins
         pinning = Pinning(roles, "", on)
-        pinning.run(patience)
+        pinning.run(retry_loop)
         self.complaints += pinning.warnings
         if not pinning.nodes:
             return
@@ -356,11 +356,11 @@ class ServiceSimulation(Simulation):
                 if not unit.starts:
                     self.accuse(f"G8: the pin has succeeded without {unit.name}")
 
-    def _unpin(self, patience):
+    def _unpin(self, retry_loop):
         self._end_pin()
         self._unpinning += 1
         try:
-            Unpinning([]).run(patience)
+            Unpinning([]).run(retry_loop)
             self.environment.say("the unpin has succeeded")
         finally:
             self._unpinning -= 1

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.patience import RetryLoop, soon
 from polity_cli.maintenance.pause import Pause, resume
+from polity_cli.maintenance.retry_loop import RetryLoop, soon
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.simulation.runs.call import Stalls
@@ -61,13 +61,13 @@ class Operator:
             self.tried_s = self._environment.net.now_s
             return client.session()
 
-        patience = RetryLoop(
+        retry_loop = RetryLoop(
             open_session, Deadline(order.limit_s), Stop(), lambda text: say(f"waits: {text}")
         )
         if order.verb is Verb.DRAIN:
-            Drain(order.target, "", force=order.force).run(patience)
+            Drain(order.target, "", force=order.force).run(retry_loop)
         elif order.verb is Verb.PAUSE:
-            Pause(order.target, 1, "", force=order.force).run(patience)
+            Pause(order.target, 1, "", force=order.force).run(retry_loop)
         else:
             with open_session() as session:
                 (undrain if order.verb is Verb.UNDRAIN else resume)(session, order.target, "", soon())

@@ -43,7 +43,7 @@ class RunPlan(NamedTuple):
     """One call of `polity run`. It is repeated on that node `repeats` times, `rest_s` seconds after each end.
 
     The command takes `seconds`, and ends `obeys_s` seconds after a TERM. The run is stopped if the command
-    has not started after `patience_s` seconds.
+    has not started after `wait_limit_s` seconds.
 
     `reached_at_call` and `reached_at_end`, if any, are the only voters that accepts reach just after the call
     and just after the end of the command. Then the nodes of `isolated_after` are cut off in turn.
@@ -63,7 +63,7 @@ class RunPlan(NamedTuple):
     obeys_s: float = 0.0
     timeout_s: float = 8.0
     wait: bool = False
-    patience_s: float = inf
+    wait_limit_s: float = inf
     keep: bool = False
     slot: str = ""
     reached_at_call: tuple[str, ...] = ()
@@ -308,7 +308,7 @@ def _run_plan(
         obeys_s=rng.choice((0.0, 1.0, 10.0)),
         timeout_s=rng.choice((1.0, 3.0, 8.0)),
         wait=rng.random() < 0.5,
-        patience_s=rng.choice((1.0, 4.0, 15.0, inf, inf)),
+        wait_limit_s=rng.choice((1.0, 4.0, 15.0, inf, inf)),
         keep=not ends_vacant and not has_slots and rng.random() < 0.2,
         # The clocks of nodes differ by up to a slot.
         slot=f"slot-{max(0, int(at_s / 15) + rng.choice((-1, 0, 0, 1)))}" if has_slots else "",

@@ -173,7 +173,7 @@ class Simulation:
             call = self._add(plan, f"run {len(self.calls) + 1} on {plan.node}")
             self._disturb(plan.reached_at_call)
             self.environment.net.call_at(
-                self.environment.net.now_s + plan.patience_s, lambda _: call.lose_patience()
+                self.environment.net.now_s + plan.wait_limit_s, lambda _: call.stop_waiting()
             )
 
     def _add(self, plan: RunPlan, name: str) -> Call:
@@ -410,8 +410,8 @@ def _longest_s(plan: RunPlan) -> float:
 def _stands_by(call: Call) -> bool:
     """Whether a run waits for the role without any limit, and would take it over."""
     plan = call.plan
-    is_patient = plan.wait and not plan.slot and plan.patience_s == plan.wait_for_s == inf
-    return is_patient and plan.takes_over and call.runner is None and not call.is_over
+    may_wait = plan.wait and not plan.slot and plan.wait_limit_s == plan.wait_for_s == inf
+    return may_wait and plan.takes_over and call.runner is None and not call.is_over
 
 
 def _replace_voters(session: Session, by: tuple[str, ...]) -> None:

@@ -58,7 +58,7 @@ NOT_RUN = {
         ),
         "is still free",
     ),
-    "the winner is stopped": (script(*OUSTED, line_on("n1", 4.0, patience_s=2.0)), "interrupted"),
+    "the winner is stopped": (script(*OUSTED, line_on("n1", 4.0, wait_limit_s=2.0)), "interrupted"),
     "a later slot was the first of all": (
         script(line_on("n0", 0.0, slot=NEXT_NIGHT), line_on("n1", 5.0)),
         f"the later slot {NEXT_NIGHT} has already been used",

@@ -12,8 +12,8 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import OutcomeUnknown, PolityError, StillWorking
 from polity_cli.maintenance.drain import Drain
-from polity_cli.maintenance.patience import RetryLoop
 from polity_cli.maintenance.rebalance import Rebalance
+from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.run import spread
 from polity_cli.run.job import Bounds
 from polity_cli.run.queue import OwnPlace
@@ -240,7 +240,7 @@ def test_rebalance_makes_the_moves_of_its_dry_run_one_at_a_time_and_then_none():
         fleet.add(names(9))
         began_s = fleet.net.now_s
         dry = Rebalance()
-        fleet.command(lambda patience: patience.until(dry.preview))
+        fleet.command(lambda retry_loop: retry_loop.until(dry.preview))
         assert (dry.load, fleet.load()) == (dict.fromkeys(NODES, 3), [9])
         assert fleet.rebalance() == dry.moves
         assert fleet.load() == [3, 3, 3]

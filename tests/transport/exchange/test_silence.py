@@ -94,7 +94,7 @@ def test_a_lost_packet_puts_the_path_in_doubt_for_a_while(clock, monkeypatch):
 
 
 @contextmanager
-def held_up_voters(tmp_path, monkeypatch, patience_s):
+def held_up_voters(tmp_path, monkeypatch, wait_limit_s):
     """A network whose voters answer only after the block, and its Serf."""
     resume, serf = threading.Event(), Serf("n1", "n2")
     monkeypatch.setattr(Voter, "answer", lambda *_: resume.wait(20) and None)
@@ -102,13 +102,13 @@ def held_up_voters(tmp_path, monkeypatch, patience_s):
         wait_for(lambda: first._links and first._links["n2"].is_responsive, 20, "the link to open unasked")
         with closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
             try:
-                yield DirectNetwork(link, serf, patience_s=patience_s), serf
+                yield DirectNetwork(link, serf, wait_limit_s=wait_limit_s), serf
             finally:
                 resume.set()
 
 
 def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, monkeypatch):
-    with held_up_voters(tmp_path, monkeypatch, patience_s=0.6) as (network, serf):
+    with held_up_voters(tmp_path, monkeypatch, wait_limit_s=0.6) as (network, serf):
         for again in (False, True):
             network.ask(READ, again=again)
             network.listen(0.5)
@@ -117,7 +117,7 @@ def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, mo
 
 def test_a_query_follows_when_the_agent_finds_the_answers_overdue(fast, tmp_path, monkeypatch):
     monkeypatch.setattr(silence, "HUNG_S", 0.2)
-    with held_up_voters(tmp_path, monkeypatch, patience_s=60) as (network, serf):
+    with held_up_voters(tmp_path, monkeypatch, wait_limit_s=60) as (network, serf):
         network.ask(READ, again=False)
         wait_for(lambda: network.listen(0.01) or serf.asked, 10, "the query")
 
@@ -143,7 +143,7 @@ def test_a_silent_agent_is_waited_for_once_however_often_a_message_is_repeated(c
 def test_a_query_follows_for_a_voter_that_the_agent_does_not_know(fast, tmp_path):
     serf = Serf("n1", "n2")
     with agents(FakeSerf("n1"), tmp_path, "n1"), closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
-        network = DirectNetwork(link, serf, patience_s=60)
+        network = DirectNetwork(link, serf, wait_limit_s=60)
         network.ask(READ, again=False)
         wait_for(lambda: network.listen(0.01) or serf.asked, 10, "the query")
 

@@ -41,7 +41,7 @@ class MirrorStorage(Storage):
     """`mirrored` are the devices of DRBD below the mounts."""
 
     check_s = 1.0
-    patience_s = 3 * _PROMOTION_S
+    wait_limit_s = 3 * _PROMOTION_S
     needs_release = True
     predicts_failures = True
     left_over_risk = "may freeze its writes when the link fails"
@@ -172,7 +172,7 @@ class MirrorStorage(Storage):
             if flaw:
                 raise Unfit(flaw.text, hint=flaw.hint)
         deadline = Deadline(_PROMOTION_S)
-        patience = Deadline(_PREEMPT_S)
+        wait_deadline = Deadline(_PREEMPT_S)
         while True:
             access.confirm()
             current = keeper.update_mark(access.client, is_working=True)
@@ -181,7 +181,7 @@ class MirrorStorage(Storage):
                 raise Unfit(flaw.text, hint=flaw.hint)
             if keeper.view.half.is_primary:
                 return
-            if not patience.left_s() and rules.may_preempt(current, keeper.view.half):
+            if not wait_deadline.left_s() and rules.may_preempt(current, keeper.view.half):
                 keeper.disconnect()
             try:
                 keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))

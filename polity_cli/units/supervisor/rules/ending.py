@@ -100,7 +100,7 @@ def stop_work(
     stopping = Stopping(
         ended,
         began_s=facts.now_s,
-        kill_at_s=facts.now_s + facts.definition.patience_s if has_own_time else role.covered_until_s,
+        kill_at_s=facts.now_s + facts.definition.wait_limit_s if has_own_time else role.covered_until_s,
         may_last=not has_own_time and (has_only_follower_failed or not ended.unhealthy),
         is_sick=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
         is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
@@ -126,7 +126,7 @@ def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
             continue
         stopping_s = facts.members.now_s - stop_began_s(unit)
         why = f"{name} is delaying the shutdown"
-        if stopping_s >= facts.definition.patience_s:
+        if stopping_s >= facts.definition.wait_limit_s:
             transition = stop_work(state, facts, ASKED, why)
             expired = transition.state.stopping._replace(kill_at_s=facts.now_s)
             return transition._replace(state=transition.state._replace(stopping=expired))

@@ -6,7 +6,7 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S, BackgroundTask, Decision
 from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 
-PATIENCE_S = 15.0
+WAIT_LIMIT_S = 15.0
 """How long a request may wait: enough for a normal stop or failover, and for two queries that time out."""
 _SHORTEST_GAP_S = 6.0
 """The minimum time reserved for a reload. Python needs about a second; a crash now delays failover too."""
@@ -21,8 +21,8 @@ def answered_in_time(decision: Decision, facts: Facts) -> Decision:
         return decision
     if isinstance(facts.pending.order, StepDown) and decision.state.mode is Mode.STOPPING:
         return decision._replace(answer="")
-    if facts.now_s < facts.pending.since_s + PATIENCE_S:
-        return decision.waking_by(facts.pending.since_s + PATIENCE_S)
+    if facts.now_s < facts.pending.since_s + WAIT_LIMIT_S:
+        return decision.waking_by(facts.pending.since_s + WAIT_LIMIT_S)
     return decision._replace(answer=f"the supervisor is busy: it {decision.showing.text}")
 
 

@@ -15,7 +15,7 @@ from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
 
-_PATIENCE_S = 30.0
+_WAIT_LIMIT_S = 30.0
 """Enough for a busy machine. Only a test that fails waits this long."""
 _numbers = count()
 
@@ -36,7 +36,7 @@ def _wait_until_alike(model, real, step):
         keys = [key for key in found if found[key] != expected.get(key)]
         return "".join(f"\n{key} is {found[key]!r}, in the model {expected.get(key)!r}" for key in keys)
 
-    wait_for(lambda: not differences(), _PATIENCE_S, f"the same facts after `{step}`", seen=differences)
+    wait_for(lambda: not differences(), _WAIT_LIMIT_S, f"the same facts after `{step}`", seen=differences)
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
