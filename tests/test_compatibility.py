@@ -511,8 +511,8 @@ def test_a_message_is_read_and_written_as_before(message, data):
 def test_the_record_of_an_electorate_is_read_and_written_as_before():
     """Its digest is its name in ledgers and messages."""
     one, two = Enrolled(b"voter--1", "n1"), Enrolled(b"voter--2", "n2")
-    rolls = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))
-    record = Electorate(b"polity-1", 2, rolls)
+    voter_sets = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))
+    record = Electorate(b"polity-1", 2, voter_sets)
     data = bytes.fromhex(
         "9401c408706f6c6974792d310292939292c408766f7465722d2d31a26e3192c408766f7465722d2d32a26e32"
         "ce0007a12001939192c408766f7465722d2d31a26e31ce000b71b001"

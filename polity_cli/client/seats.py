@@ -159,10 +159,11 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
 
 def note_on_quorum(session: Session, role: str, seats: int) -> str:
     """Return a warning if rebooting all holders at once could lose the quorum, or ""."""
-    roll = session.electorate().current
-    if seats <= roll.n - roll.q:
+    voter_set = session.electorate().current
+    if seats <= voter_set.n - voter_set.q:
         return ""
     return (
-        f"{seats} nodes may hold {role} at once, but only {roll.n - roll.q} of {roll.n} voters may fail: if "
+        f"{seats} nodes may hold {role} at once, "
+        f"but only {voter_set.n - voter_set.q} of {voter_set.n} voters may fail: if "
         "all holders reboot together, the cluster may lose its quorum until they are back"
     )

@@ -602,7 +602,7 @@ class Session:
         with self._following(deadline) as electorate:
             wanted = None if quorum_func is None else _votes_by(quorum_func)
             at_least = 0 if wanted is None else wanted(electorate)
-            population = max(roll.n for roll in electorate.rolls)
+            population = max(voter_set.n for voter_set in electorate.voter_sets)
             if at_least > population:
                 raise BadInput(
                     f"the quorum function asks for {at_least} of {population} votes",
@@ -636,7 +636,7 @@ class Session:
 
 
 def _votes_by(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
-    return lambda electorate: max(quorum_func(roll.n) for roll in electorate.rolls)
+    return lambda electorate: max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
 
 
 def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:

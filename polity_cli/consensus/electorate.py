@@ -58,46 +58,49 @@ class VoterSet(NamedTuple):
 
 
 class Electorate(NamedTuple):
-    """A membership record. `rolls` has one voter set, or in a joint record the old and the new voter set."""
+    """A membership record.
+
+    `voter_sets` has one voter set, or in a joint record the old and the new voter set.
+    """
 
     polity: bytes
     epoch: int
-    rolls: tuple[VoterSet, ...]
+    voter_sets: tuple[VoterSet, ...]
 
     @property
     def is_joint(self) -> bool:
-        return len(self.rolls) > 1
+        return len(self.voter_sets) > 1
 
-    def joint_with(self, roll: VoterSet) -> "Electorate":
-        """The joint record that follows this stable record in a change to the voters of `roll`."""
-        return Electorate(self.polity, self.epoch + 1, (self.current, roll))
+    def joint_with(self, voter_set: VoterSet) -> "Electorate":
+        """The joint record that follows this stable record in a change to the voters of `voter_set`."""
+        return Electorate(self.polity, self.epoch + 1, (self.current, voter_set))
 
     def completed(self) -> "Electorate":
         """The record of the new voters alone: the only possible successor of this joint record."""
-        return Electorate(self.polity, self.epoch + 1, self.rolls[1:])
+        return Electorate(self.polity, self.epoch + 1, self.voter_sets[1:])
 
     def is_followed_by(self, record: "Electorate") -> bool:
         """True if `record` can be the next record. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()
-        return record.is_joint and record == self.joint_with(record.rolls[-1])
+        return record.is_joint and record == self.joint_with(record.voter_sets[-1])
 
     @property
     def current(self) -> VoterSet:
         """The only voter set, or in a joint record the old voter set, whose voters may still have fast
         votes."""
-        return self.rolls[0]
+        return self.voter_sets[0]
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
         """The voters of all voter sets, each once, in order of node name."""
-        everyone = {e for roll in self.rolls for e in roll.voters}
+        everyone = {e for voter_set in self.voter_sets for e in voter_set.voters}
         return tuple(sorted(everyone, key=lambda e: (e.node, e.voter)))
 
     @property
     def goal(self) -> VoterSet:
         """The only voter set, or in a joint record the new voter set."""
-        return self.rolls[-1]
+        return self.voter_sets[-1]
 
     @property
     def fast_quorum(self) -> int | None:
@@ -106,8 +109,8 @@ class Electorate(NamedTuple):
 
     def node_of(self, voter: bytes) -> str | None:
         """The node name of a voter; None if it is not enrolled."""
-        for roll in self.rolls:
-            if (node := roll.node_of(voter)) is not None:
+        for voter_set in self.voter_sets:
+            if (node := voter_set.node_of(voter)) is not None:
                 return node
         return None
 
@@ -116,9 +119,9 @@ class Electorate(NamedTuple):
 
         `at_least` raises the number of voters needed from each voter set, up to the size of that voter set.
         """
-        for roll in self.rolls:
-            needed = max(roll.q, min(at_least, roll.n)) if at_least else roll.q
-            if roll.count(ids) < needed:
+        for voter_set in self.voter_sets:
+            needed = max(voter_set.q, min(at_least, voter_set.n)) if at_least else voter_set.q
+            if voter_set.count(ids) < needed:
                 return False
         return True
 
@@ -131,6 +134,6 @@ class Electorate(NamedTuple):
 
 def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
     """The first record of a cluster. Raises BadInput if the rule is unsafe for this number of voters."""
-    roll = VoterSet(tuple(sorted(voters)), rule)
-    classic_quorum(roll.n, rule)
-    return Electorate(polity, 1, (roll,))
+    voter_set = VoterSet(tuple(sorted(voters)), rule)
+    classic_quorum(voter_set.n, rule)
+    return Electorate(polity, 1, (voter_set,))

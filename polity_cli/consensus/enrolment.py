@@ -25,27 +25,27 @@ class VoterChange(NamedTuple):
     rule: QuorumRule | None = None
     keeps_tolerance: bool = False
 
-    def applied_to(self, roll: VoterSet) -> VoterSet:
+    def applied_to(self, voter_set: VoterSet) -> VoterSet:
         """The voter set after the change. Raises BadInput if the quorum rule is unsafe for the new voter
         set."""
         replaced = {e.node for e in self.enrol}
-        voters = {e for e in roll.voters if e.node not in replaced} | set(self.enrol)
-        new = VoterSet(tuple(sorted(voters)), roll.rule if self.rule is None else self.rule)
+        voters = {e for e in voter_set.voters if e.node not in replaced} | set(self.enrol)
+        new = VoterSet(tuple(sorted(voters)), voter_set.rule if self.rule is None else self.rule)
         for node in sorted(self.strike - replaced):
             smaller = new._replace(voters=tuple(e for e in new.voters if e.node != node))
-            if not self.keeps_tolerance or smaller.may_fail >= roll.may_fail:
+            if not self.keeps_tolerance or smaller.may_fail >= voter_set.may_fail:
                 new = smaller
         classic_quorum(new.n, new.rule)
         return new
 
 
-def can_spare_any(roll: VoterSet, nodes: frozenset[str]) -> bool:
+def can_spare_any(voter_set: VoterSet, nodes: frozenset[str]) -> bool:
     """Return whether one of these nodes can be removed without reducing the failure tolerance."""
-    return VoterChange(strike=nodes, keeps_tolerance=True).applied_to(roll) != roll
+    return VoterChange(strike=nodes, keeps_tolerance=True).applied_to(voter_set) != voter_set
 
 
 def change_for(
-    roll: VoterSet, *, answering: dict[str, bytes], gone: frozenset[str], most: int = MOST_VOTERS
+    voter_set: VoterSet, *, answering: dict[str, bytes], gone: frozenset[str], most: int = MOST_VOTERS
 ) -> VoterChange:
     """Return the change that adds all voters that reply, and removes the nodes that are `gone`.
 
@@ -55,7 +55,7 @@ def change_for(
     ids = list(answering.values())
     # Nodes that reply with the same id have copies of one ledger, and nothing shows which is the original.
     answering = {node: voter for node, voter in answering.items() if ids.count(voter) == 1}
-    enrolled = {e.node: e.voter for e in roll.voters}
+    enrolled = {e.node: e.voter for e in voter_set.voters}
     strike = gone & frozenset(enrolled) - frozenset(answering)
     replaced = [node for node in answering if node in enrolled and enrolled[node] != answering[node]]
     seats = most - len(enrolled) + len(strike)

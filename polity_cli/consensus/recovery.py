@@ -20,7 +20,7 @@ from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import Tenure
 
 
-def recover(promises: Mapping[bytes, State | Register], roll: VoterSet) -> Tenure:
+def recover(promises: Mapping[bytes, State | Register], voter_set: VoterSet) -> Tenure:
     """The current tenure, from the states of voters that have promised the same ballot.
 
     The promised ballot must be above every ballot that these voters accepted. `promises` maps voter ids to
@@ -30,8 +30,8 @@ def recover(promises: Mapping[bytes, State | Register], roll: VoterSet) -> Tenur
     accepted = [state.tenure for state in promises.values() if state.accepted == highest]
     if not highest.is_fast:
         return accepted[0]
-    unseen = roll.n - len(promises)
+    unseen = voter_set.n - len(promises)
     for tenure in sorted(set(accepted), key=lambda t: t.claim):
-        if accepted.count(tenure) + unseen >= roll.f:
+        if accepted.count(tenure) + unseen >= voter_set.f:
             return tenure
     return accepted[0].vacancy_before()

@@ -116,9 +116,9 @@ def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenu
     """
     if electorate.is_joint:
         return False
-    roll = electorate.current
+    voter_set = electorate.current
     lost = select(states, lambda s: s.promised == ballot and s.tenure != tenure)
-    return roll.count(lost) > 2 * roll.n - roll.q - roll.f
+    return voter_set.count(lost) > 2 * voter_set.n - voter_set.q - voter_set.f
 
 
 def current_of(states: Mapping[bytes, State | Register], electorate: Electorate, ballot: Ballot) -> Tenure:

@@ -151,25 +151,29 @@ def _spare(electorate: Electorate, present: Present) -> int:
 
 
 def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str, str]) -> Finding:
-    roll, answering, spare = electorate.current, _answering(electorate, present), _spare(electorate, present)
-    text = f"{answering} of {roll.n} voters answer, the quorum is {roll.q}"
+    voter_set, answering, spare = (
+        electorate.current,
+        _answering(electorate, present),
+        _spare(electorate, present),
+    )
+    text = f"{answering} of {voter_set.n} voters answer, the quorum is {voter_set.q}"
     silent = ", ".join(
         f"{e.node} ({status.get(e.node, 'unknown to Serf')})"
-        for e in sorted(roll.voters, key=lambda e: e.node)
+        for e in sorted(voter_set.voters, key=lambda e: e.node)
         if e.node not in present or present[e.node].voter != e.voter
     )
     if "cannot write" in status.values():
         text = (
-            f"{answering} of {roll.n} voters can vote, the quorum is {roll.q}, unable to vote: "
+            f"{answering} of {voter_set.n} voters can vote, the quorum is {voter_set.q}, unable to vote: "
             f"{silent or 'none'}"
         )
     elif silent:
         text += f", no answer from {silent}"
     if spare > 0:
         return Finding("quorum", OK, f"{text}: {spare} may still fail")
-    unwritable = sorted(e.node for e in roll.voters if status.get(e.node) == "cannot write")
+    unwritable = sorted(e.node for e in voter_set.voters if status.get(e.node) == "cannot write")
     steps = [f"free disk space or repair the disk on {', '.join(unwritable)}"] if unwritable else []
-    has_silent = answering + len(unwritable) < roll.n
+    has_silent = answering + len(unwritable) < voter_set.n
     if has_silent:
         steps.append("bring the unreachable voters back")
     advice = ", and ".join(steps)
@@ -182,8 +186,8 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
         )
     if has_silent:
         advice += "; if a node is permanently gone, run `polity voters remove NODE`"
-    if answering == roll.n:
-        advice = way_to_spare(roll)
+    if answering == voter_set.n:
+        advice = way_to_spare(voter_set)
     return Finding("quorum", WARN, f"{text}: none of them may fail", advice)
 
 

@@ -19,7 +19,7 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
 
     `in_doubt` says that an earlier attempt of the same change may still take effect.
     """
-    roll = outcome.electorate.current
+    voter_set = outcome.electorate.current
     silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
     prepared = len(outcome.carried) + outcome.tombstones
     match outcome.verdict:
@@ -34,7 +34,8 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
             )
         case ReconfigurationVerdict.NO_QUORUM if not in_doubt:
             return NoQuorum(
-                f"no quorum to change the voter list: {roll.q} of {roll.n} voters are needed{silent}",
+                "no quorum to change the voter list: "
+                f"{voter_set.q} of {voter_set.n} voters are needed{silent}",
                 hint=TRY_AGAIN,
             )
         case ReconfigurationVerdict.UNFINISHED:

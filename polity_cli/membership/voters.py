@@ -72,7 +72,7 @@ class VoterList(NamedTuple):
     def spare(self) -> int:
         """How many more voters answer and can write than a quorum needs; negative if too few do."""
         present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}
-        return min(roll.count(present) - roll.q for roll in self.electorate.rolls)
+        return min(voter_set.count(present) - voter_set.q for voter_set in self.electorate.voter_sets)
 
     @property
     def disk_faults(self) -> dict[str, str]:
@@ -159,7 +159,7 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
         if electorate.node_of(voter) != node and node not in non_voters
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
-    may_fail = min(roll.may_fail for roll in electorate.rolls)
+    may_fail = min(voter_set.may_fail for voter_set in electorate.voter_sets)
     return VoterList(
         electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present, tuple(spares)
     )
@@ -334,7 +334,7 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
     return found
 
 
-def rule_with(roll: VoterSet, percent: float | None, min_votes: int | None) -> QuorumRule:
+def rule_with(voter_set: VoterSet, percent: float | None, min_votes: int | None) -> QuorumRule:
     """The quorum rule of a roll, with another percentage (50 to 100) or minimum if given. Raises BadInput."""
-    share = roll.rule.millionths / 1_000_000 if percent is None else percent / 100
-    return QuorumPercentage(share, roll.rule.min_votes if min_votes is None else min_votes)
+    share = voter_set.rule.millionths / 1_000_000 if percent is None else percent / 100
+    return QuorumPercentage(share, voter_set.rule.min_votes if min_votes is None else min_votes)

@@ -43,8 +43,13 @@ class FakeVoters:
         self.listeners: list[Callable[[], object]] = []
 
     def decide(self, order: Order) -> Outcome:
-        role, roll = composed(check_visible(check_role(order.role), "role name")), self.electorate.current
-        outcome = Outcome(Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), roll.q, roll.n, 1)
+        role, voter_set = (
+            composed(check_visible(check_role(order.role), "role name")),
+            self.electorate.current,
+        )
+        outcome = Outcome(
+            Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), voter_set.q, voter_set.n, 1
+        )
         with self.lock:
             if not self.has_quorum:
                 return outcome._replace(silent=tuple(node.name for node in self.members[1:]))

@@ -24,19 +24,22 @@ def encode_record(record: Electorate) -> bytes:
 
 
 def _pack_record(record: Electorate) -> bytes:
-    rolls = [[roll.voters, roll.rule.millionths, roll.rule.min_votes] for roll in record.rolls]
-    return pack([RECORD_VERSION, record.polity, record.epoch, rolls])
+    voter_sets = [
+        [voter_set.voters, voter_set.rule.millionths, voter_set.rule.min_votes]
+        for voter_set in record.voter_sets
+    ]
+    return pack([RECORD_VERSION, record.polity, record.epoch, voter_sets])
 
 
 def decode_record(data: bytes) -> Electorate:
     """Decode a record. Raises Garbled, also for duplicate or unsorted voters and for unsafe rules."""
     fields = array(unpack(data, codec.MAX_PAGES * codec.PAGE_BYTES))
     check_version(fields[0] if fields else None, RECORD_VERSION, "a voter list")
-    _, polity, epoch, rolls = array(fields, 4)
+    _, polity, epoch, voter_sets = array(fields, 4)
     record = Electorate(
         sized(polity, ID_BYTES),
         whole(epoch, 2**32),
-        tuple(_roll(roll) for roll in array(rolls, 1, 2)),
+        tuple(_voter_set(voter_set) for voter_set in array(voter_sets, 1, 2)),
     )
     if not record.epoch or record.is_joint != is_joint_epoch(record.epoch):
         raise Garbled("a voter list has an invalid version number")
@@ -45,7 +48,7 @@ def decode_record(data: bytes) -> Electorate:
     return record
 
 
-def _roll(value: object) -> VoterSet:
+def _voter_set(value: object) -> VoterSet:
     voters, millionths, min_votes = array(value, 3)
     enrolled = []
     for entry in array(voters):

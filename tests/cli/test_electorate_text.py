@@ -11,7 +11,7 @@ from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.membership.voters import VoterList, VoterStatus
 
 
-def roll_of(*names):
+def voter_set_of(*names):
     return VoterSet(tuple(Enrolled(name.encode(), name) for name in names), QuorumPercentage(0.5, 1))
 
 
@@ -19,12 +19,16 @@ def status(name, state="alive", answers=True, **flags):
     return VoterStatus(name, name.encode().hex(), state, True, answers, **flags)
 
 
-def table(rolls, *rows):
-    return voter_table(VoterList(Electorate(b"\x01", 2, rolls), rolls[0].q, rolls[0].n, 0, rows)).splitlines()
+def table(voter_sets, *rows):
+    return voter_table(
+        VoterList(Electorate(b"\x01", 2, voter_sets), voter_sets[0].q, voter_sets[0].n, 0, rows)
+    ).splitlines()
 
 
 def test_a_founding_names_its_voters_and_how_many_may_fail():
-    alone, three = (Electorate(b"\x01", 1, (roll,)) for roll in (roll_of("a"), roll_of("a", "b", "c")))
+    alone, three = (
+        Electorate(b"\x01", 1, (voter_set,)) for voter_set in (voter_set_of("a"), voter_set_of("a", "b", "c"))
+    )
     rule = alone.current.rule
     assert founded(alone) == f"cluster 01 is bootstrapped: 1 voter (a), quorum 1 ({rule}); none may fail"
     assert founded(three, is_new=False) == (
@@ -38,12 +42,12 @@ def test_a_founding_names_its_voters_and_how_many_may_fail():
 )
 def test_the_last_line_warns_if_no_voter_can_be_spared(answering, line):
     rows = [status(name, answers=name in answering) for name in "abc"]
-    assert table((roll_of(*"abc"),), *rows)[-1] == line
+    assert table((voter_set_of(*"abc"),), *rows)[-1] == line
 
 
 def test_during_a_change_the_table_shows_who_joins_and_leaves_and_needs_both_quorums():
     _, changing, *rows, last = table(
-        (roll_of("a", "b"), roll_of("a", "c\n")),
+        (voter_set_of("a", "b"), voter_set_of("a", "c\n")),
         status("a"),
         status("b", leaves=True),
         status("c\n", "failed", answers=False, joins=True, set_back=True),

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus.history import lacks_start
 from tests.simulator.calls import alter
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.faults import Slow
 
 
@@ -15,7 +15,7 @@ def cluster(simulated):
     for _ in range(15):
         n1.elect("web", reason="early")
         n1.recall("web")
-    alter(made, n1.electorate(), roll(1, 2, 3, 4, 5))
+    alter(made, n1.electorate(), voter_set(1, 2, 3, 4, 5))
     return made
 
 

@@ -12,7 +12,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.voter import handler
 from tests.simulator.calls import Died, ask, holds
-from tests.simulator.cluster import Cluster, founded, node_names, roll
+from tests.simulator.cluster import Cluster, founded, node_names, voter_set
 from tests.simulator.electorates import FIVE, THREE, founding_record
 
 
@@ -35,7 +35,7 @@ def kinds(cluster: Cluster) -> dict[str, int]:
     return Counter(type(message).__name__ for message in cluster.sent)
 
 
-OTHERS = roll(4, 5, 6)
+OTHERS = voter_set(4, 5, 6)
 
 
 def with_roles(count, *, voters=3):
@@ -67,5 +67,5 @@ def is_carried(cluster, outcome, roles):
         assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
-GROWING = Reconfiguration(founding_record(THREE), FIVE.roll, b"claim--1", "n0", frozenset())
+GROWING = Reconfiguration(founding_record(THREE), FIVE.voter_set, b"claim--1", "n0", frozenset())
 """The state of a change from three voters to five, before its first message."""

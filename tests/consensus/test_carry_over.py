@@ -17,7 +17,7 @@ from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
 from tests.simulator.calls import alter, ask, holds
-from tests.simulator.cluster import ROUND_TRIP_S, founded, roll, unreliable
+from tests.simulator.cluster import ROUND_TRIP_S, founded, unreliable, voter_set
 from tests.simulator.faults import Only, Way
 
 
@@ -54,7 +54,7 @@ def test_agents_carry_roles_over_before_the_joint_epoch_if_enough_voters_stay(si
     cluster, record, roles = with_roles(300, voters=5)
     cluster.message_bytes = 1 << 20
     cluster.down |= silent
-    outcome = alter(cluster, record, roll(1, 2, 3, 4, 5, 6))
+    outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, 6))
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
     many = [message for message in cluster.sent if isinstance(message, m.PrepareMany | m.AcceptMany)]
     assert {message.epoch for message in many} == epochs
@@ -76,7 +76,7 @@ def test_voters_that_do_not_know_the_messages_get_one_for_each_role(old):
 def test_a_minority_that_does_not_know_the_messages_changes_nothing():
     cluster, record, roles = with_roles(14, voters=5)
     cluster.faults = [of_an_earlier_version("n2", "n6")]
-    outcome = alter(cluster, record, roll(1, 2, 3, 4, 5, 6))
+    outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, 6))
     assert carries(cluster) == {"PrepareMany": 3, "AcceptMany": 3}
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
 
@@ -139,7 +139,7 @@ def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
     for role in roles:
         assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON
     began_s = cluster.now_s
-    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=600.0)
+    outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=600.0)
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
     assert cluster.now_s - began_s < 3.0, "several roles are carried over at once"
     cluster.kill("n1", "n2", "n3")
@@ -155,7 +155,7 @@ def test_many_roles_are_carried_over_although_messages_are_lost(seed: int) -> No
     for role in roles:
         assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON
     cluster.faults = unreliable(0.2, 0.1, 0.2)
-    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=600.0)
+    outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=600.0)
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
     cluster.faults = ()
     cluster.kill("n1", "n2", "n3")

@@ -19,12 +19,12 @@ def ids(*numbers: int) -> frozenset[bytes]:
     return frozenset(b"voter%03d" % i for i in numbers)
 
 
-def roll(*numbers: int, rule: QuorumRule = MAJORITY) -> VoterSet:
+def voter_set(*numbers: int, rule: QuorumRule = MAJORITY) -> VoterSet:
     return VoterSet(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers), rule)
 
 
 def stable(*numbers: int, rule: QuorumRule = MAJORITY) -> Electorate:
-    return Electorate(b"a polity", 1, (roll(*numbers, rule=rule),))
+    return Electorate(b"a polity", 1, (voter_set(*numbers, rule=rule),))
 
 
 def joint(old: VoterSet, new: VoterSet) -> Electorate:
@@ -56,11 +56,11 @@ def test_more_votes_can_be_required_but_never_fewer() -> None:
 
 
 def test_a_joint_electorate_needs_a_quorum_of_both_rolls() -> None:
-    growing = joint(roll(0, 1, 2), roll(0, 1, 2, 3, 4))
+    growing = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4))
     assert not growing.is_quorum(ids(0, 3, 4))
     assert not growing.is_quorum(ids(0, 1))
     assert growing.is_quorum(ids(0, 1, 4))
-    apart = joint(roll(0, 1, 2), roll(3, 4, 5))
+    apart = joint(voter_set(0, 1, 2), voter_set(3, 4, 5))
     assert not apart.is_quorum(ids(0, 1, 2))
     assert not apart.is_quorum(ids(3, 4, 5))
     assert apart.is_quorum(ids(0, 1, 4, 5))
@@ -68,20 +68,20 @@ def test_a_joint_electorate_needs_a_quorum_of_both_rolls() -> None:
 
 
 def test_a_joint_electorate_has_no_fast_round() -> None:
-    growing = joint(roll(0, 1, 2), roll(0, 1, 2, 3))
+    growing = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3))
     assert growing.is_joint
     assert growing.fast_quorum is None
     assert not growing.is_fast_quorum(ids(0, 1, 2, 3))
 
 
 def test_the_current_roll_of_a_joint_electorate_is_the_old_one() -> None:
-    growing = joint(roll(0), roll(0, 1, 2))
-    assert growing.current == roll(0)
+    growing = joint(voter_set(0), voter_set(0, 1, 2))
+    assert growing.current == voter_set(0)
     assert [e.node for e in growing.voters] == ["n0", "n1", "n2"]
 
 
 def test_voters_of_both_rolls_are_listed_once_by_node_name() -> None:
-    changing = joint(roll(2, 0, 1), roll(3, 1))
+    changing = joint(voter_set(2, 0, 1), voter_set(3, 1))
     assert [e.node for e in changing.voters] == ["n0", "n1", "n2", "n3"]
     assert changing.node_of(b"voter003") == "n3"
     assert changing.node_of(b"voter002") == "n2"
@@ -101,9 +101,11 @@ def test_two_quorums_always_meet_and_two_fast_ones_meet_within_a_classic_one(
         assert a & b & c
 
 
-@pytest.mark.parametrize("new", [roll(0, 1, 2), roll(0, 1, 2, 3, 4), roll(5, 6, 7), roll(2)])
+@pytest.mark.parametrize(
+    "new", [voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4), voter_set(5, 6, 7), voter_set(2)]
+)
 def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: VoterSet) -> None:
-    old = roll(0, 1, 2)
+    old = voter_set(0, 1, 2)
     both = joint(old, new)
     everyone = [e.voter for e in both.voters]
     subsets = [frozenset(s) for k in range(len(everyone) + 1) for s in combinations(everyone, k)]
@@ -115,24 +117,24 @@ def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: VoterS
 
 
 def test_a_founding_record_is_sorted_and_of_epoch_one() -> None:
-    record = first_record(b"a polity", list(reversed(roll(0, 1, 2).voters)), MAJORITY)
-    assert record == Electorate(b"a polity", 1, (roll(0, 1, 2),))
+    record = first_record(b"a polity", list(reversed(voter_set(0, 1, 2).voters)), MAJORITY)
+    assert record == Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
     assert not record.is_joint
 
 
 def test_a_first_record_with_an_unsafe_rule_is_refused() -> None:
     with pytest.raises(BadInput, match="votes, but there are only"):
-        first_record(b"a polity", roll(0, 1).voters, SimpleMajority)
+        first_record(b"a polity", voter_set(0, 1).voters, SimpleMajority)
     with pytest.raises(BadInput, match="unsafe"):
-        first_record(b"a polity", roll(0, 1, 2, 3).voters, QuorumPercentage(0.3, 1))
+        first_record(b"a polity", voter_set(0, 1, 2, 3).voters, QuorumPercentage(0.3, 1))
 
 
 def test_the_required_votes_are_limited_to_the_size_of_each_roll() -> None:
     """In a joint electorate that applies to each roll."""
-    both = joint(roll(0, 1, 2), roll(0, 1, 2, 3, 4))
+    both = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4))
     assert not both.is_quorum(ids(0, 1, 2, 3), at_least=5)
     assert both.is_quorum(ids(0, 1, 2, 3, 4), at_least=5)
-    alone = Electorate(b"a polity", 1, (roll(0, 1, 2),))
+    alone = Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
     assert alone.is_quorum(ids(0, 1, 2), at_least=5)
     assert alone.is_fast_quorum(ids(0, 1, 2), at_least=5)
     assert not alone.is_quorum(ids(0, 1), at_least=5)

@@ -13,7 +13,7 @@ from polity_cli.wire import electorate_codec
 from tests.consensus.candidates import POLITY, standing
 from tests.consensus.changes import kinds
 from tests.simulator.calls import ask
-from tests.simulator.cluster import founded, node_names, roll
+from tests.simulator.cluster import founded, node_names, voter_set
 from tests.simulator.network import Seeded
 
 
@@ -28,7 +28,7 @@ def test_many_voters_that_are_behind_get_the_record_once(node: str) -> None:
     assert kinds(cluster)["Offer"] == pages > 1
 
 
-NEWER = Electorate(POLITY, 3, (roll(*range(60)),))
+NEWER = Electorate(POLITY, 3, (voter_set(*range(60)),))
 
 
 def pages_of(record):
@@ -60,7 +60,7 @@ def test_only_the_next_page_of_the_wanted_record_is_taken():
     ("polity", "epoch", "enters"), [(POLITY, 3, True), (POLITY, 1, False), (b"polity-2", 3, False)]
 )
 def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epoch, enters):
-    record, entered = Electorate(polity, epoch, (roll(1, 2, 3),)), []
+    record, entered = Electorate(polity, epoch, (voter_set(1, 2, 3),)), []
     (page,) = pages_of(record)
     op = standing().c._replace(learning=epochs.RecordFetch(page.attempt, page.digest))
     epochs.on_reply(

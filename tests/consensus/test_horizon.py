@@ -18,7 +18,7 @@ from polity_cli.membership.change import error_of_change
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import alter, alter_raising, ask, holds
-from tests.simulator.cluster import founded, roll
+from tests.simulator.cluster import founded, voter_set
 from tests.simulator.network import Seeded
 
 ROLE = "customer 7"
@@ -72,7 +72,7 @@ def test_a_change_carries_a_tombstone_over_with_its_slot_and_raises_no_horizon(a
     ask(cluster, record, Purpose.RECALL, "n1", ROLE)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
     forget(cluster, record)
-    changed = alter(cluster, record, roll(*after))
+    changed = alter(cluster, record, voter_set(*after))
     assert changed.verdict is ReconfigurationVerdict.CHANGED
     assert ROLE not in changed.carried
     assert horizons(cluster) == {ZERO}
@@ -91,7 +91,7 @@ def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
     with cluster.without("n3"):
         forget(cluster, record)
     cluster.on_ask = lambda message: isinstance(message, m.Prepare) and cluster.down.update(cluster.voters())
-    outcome = alter(cluster, record, roll(1, 2, 3, 4))
+    outcome = alter(cluster, record, voter_set(1, 2, 3, 4))
     assert (outcome.carried, outcome.tombstones) == ((), 1)
     assert "again to continue" in error_of_change(outcome, in_doubt=False).hint
 
@@ -102,11 +102,11 @@ def test_a_change_hands_an_old_horizon_on_and_no_term_comes_again(after):
     used(cluster, record)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
     forget(cluster, record)
-    record = alter_raising(cluster, record, roll(1, 2, 3)).electorate
+    record = alter_raising(cluster, record, voter_set(1, 2, 3)).electorate
     (old,) = horizons(cluster) - {ZERO}
     used(cluster, record, "forgotten later")
     forget(cluster, record, "forgotten later")
-    changed = alter(cluster, record, roll(*after))
+    changed = alter(cluster, record, voter_set(*after))
     assert changed.verdict is ReconfigurationVerdict.CHANGED
     rest = [f"n{number}" for number in after]
     assert horizons(cluster) == {old}
@@ -127,7 +127,7 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
     cluster, record = founded(3, 4)
     used(cluster, record)
     forget(cluster, record)
-    record = alter(cluster, record, roll(1, 2, 3, 4)).electorate
+    record = alter(cluster, record, voter_set(1, 2, 3, 4)).electorate
     order = Order(Purpose.ELECT, "new", "n1", cluster.rng.id())
     won = run_operation(
         cluster.broadcaster(),
@@ -144,13 +144,13 @@ def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
     cluster, record = founded(4)
     ask(cluster, record, Purpose.ELECT, "n4", ROLE)
     cluster.down.add("n4")
-    record = alter(cluster, record, roll(1, 2, 3)).electorate
+    record = alter(cluster, record, voter_set(1, 2, 3)).electorate
     ask(cluster, record, Purpose.RECALL, "n1", ROLE)
     forget(cluster, record)
-    record = change(cluster, record, roll(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
+    record = change(cluster, record, voter_set(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
     cluster.down.clear()
     assert cluster.ledger("n4").register(ROLE).tenure.holder == "n4"
-    record = alter(cluster, record, roll(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
+    record = alter(cluster, record, voter_set(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
     assert holds(ask(cluster, record, Purpose.QUERY, "n4", ROLE))[0] is None
     assert holds(ask(cluster, record, Purpose.ELECT, "n1", ROLE)) == ("n1", term)
 
@@ -160,7 +160,7 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     cluster, record = founded(4, 6)
     used(cluster, record)
     forget(cluster, record)
-    record = alter_raising(cluster, record, roll(1, 2, 3)).electorate
+    record = alter_raising(cluster, record, voter_set(1, 2, 3)).electorate
 
     def tamper(node, data):
         reply = codec.decode_reply(data)
@@ -169,7 +169,7 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
         return [(node, data)]
 
     cluster.tamper = tamper
-    stuck = alter(cluster, record, roll(4, 5, 6), timeout_s=30.0)
+    stuck = alter(cluster, record, voter_set(4, 5, 6), timeout_s=30.0)
     assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 4)
     cluster.tamper = lambda node, data: [(node, data)]
     assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED

@@ -9,7 +9,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
 from tests.simulator.calls import Died, alter
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY, THREE, founding_record, voter_id
 
 
@@ -32,7 +32,7 @@ def test_a_second_attempt_goes_on_where_the_first_one_stopped():
     is_carried(cluster, outcome._replace(carried=roles), roles)
 
 
-JOINT = founding_record(THREE).joint_with(roll(1, 2, 3, rule=THREE.rule))
+JOINT = founding_record(THREE).joint_with(voter_set(1, 2, 3, rule=THREE.rule))
 """Voter 0 goes, and voter 3 comes."""
 B5, B7 = Ballot(5, b"attempt5"), Ballot(7, b"attempt7")
 AT_5 = m.RoleBallots("a", B5, B5)

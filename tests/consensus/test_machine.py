@@ -24,7 +24,7 @@ BEGIN = {
         lambda head: m.ListRoles(*head, ""), m.RoleList, RECORD, alive=ALIVE, **when
     ),
     reconfiguration: lambda **when: reconfiguration.start(
-        RECORD, FIVE.roll, node="n0", alive=ALIVE, codec=electorate_codec, **when
+        RECORD, FIVE.voter_set, node="n0", alive=ALIVE, codec=electorate_codec, **when
     ),
     bootstrap: lambda **when: bootstrap.start(NODES, POLITY, THREE.rule, **when),
 }

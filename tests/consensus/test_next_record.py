@@ -13,7 +13,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.consensus.changes import die_after
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
-from tests.simulator.cluster import founded, roll, unreliable
+from tests.simulator.cluster import founded, unreliable, voter_set
 from tests.simulator.network import Seeded
 
 
@@ -31,7 +31,7 @@ def test_a_quorum_must_confirm_that_there_is_nothing_to_do(wanted: str) -> None:
 def test_a_node_that_missed_a_change_does_not_rely_on_its_own_record() -> None:
     cluster, record = founded(4)
     cluster.down.add("n4")
-    assert alter(cluster, record, roll(1, 2, 3)).verdict is Verdict.CHANGED
+    assert alter(cluster, record, voter_set(1, 2, 3)).verdict is Verdict.CHANGED
     cluster.down = {"n1", "n2", "n3"}
     alone = alter(cluster, record, record.current, node="n4", timeout_s=3.0)
     assert alone.verdict is Verdict.NO_QUORUM
@@ -43,10 +43,10 @@ def test_an_accepted_record_is_completed_by_a_node_that_wants_no_change() -> Non
     cluster, record = founded(3, 4)
     die_after(cluster, 3)  # prepare, offer, accept
     with pytest.raises(Died):
-        alter(cluster, record, roll(1, 2, 3, 4))
+        alter(cluster, record, voter_set(1, 2, 3, 4))
     assert all(ledger.me().epoch < 2 for ledger in cluster.ledgers())
     outcome = alter(cluster, record, None, node="n2")
-    assert (outcome.verdict, outcome.electorate.rolls) == (Verdict.CHANGED, (roll(1, 2, 3, 4),))
+    assert (outcome.verdict, outcome.electorate.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))
 
 
 @pytest.mark.slow
@@ -55,7 +55,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     cluster, record = founded(3, 6, seed=seed)
     cluster.faults = unreliable(0.1, 0.1, 0.2, 0.5)
     ask(cluster, record, Purpose.ELECT, "n1")
-    targets = [roll(1, 2, 3, 4), roll(4, 5, 6)]
+    targets = [voter_set(1, 2, 3, 4), voter_set(4, 5, 6)]
     begun = reconfiguration.start(
         record, targets[1], node="n2", alive=None, now_s=0.0, rng=Seeded(99), codec=electorate_codec
     )
@@ -75,7 +75,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
         known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
         assert known is not None
         outcome = alter(cluster, known, target, node=f"n{at + 1}")
-        while outcome.verdict is not Verdict.CHANGED or outcome.electorate.rolls != (target,):
+        while outcome.verdict is not Verdict.CHANGED or outcome.electorate.voter_sets != (target,):
             outcome = alter(cluster, outcome.electorate, target)
     cluster.faults = ()
     cluster.kill("n1", "n2", "n3")
@@ -97,7 +97,7 @@ def test_an_accepted_record_is_completed_before_the_wanted_one() -> None:
 
     cluster.on_ask = on_ask
     with pytest.raises(Died):
-        alter(cluster, record, roll(1, 2, 3, 4))
+        alter(cluster, record, voter_set(1, 2, 3, 4))
     cluster.heal()
-    outcome = alter(cluster, record, roll(4, 5, 6), node="n2")
-    assert (outcome.verdict, outcome.electorate.rolls) == (Verdict.CHANGED, (roll(1, 2, 3, 4),))
+    outcome = alter(cluster, record, voter_set(4, 5, 6), node="n2")
+    assert (outcome.verdict, outcome.electorate.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))

@@ -19,7 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
-from tests.simulator.cluster import Cluster, founded, roll
+from tests.simulator.cluster import Cluster, founded, voter_set
 from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Only, Way
 
@@ -32,9 +32,9 @@ def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, 
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
     assert ask(cluster, record, Purpose.ELECT, "n2", "gone").verdict is Ended.WON
     assert ask(cluster, record, Purpose.RECALL, "n2", "gone").verdict is Ended.RECALLED
-    outcome = alter(cluster, record, roll(*after))
+    outcome = alter(cluster, record, voter_set(*after))
     assert (outcome.verdict, outcome.electorate.epoch) == (Verdict.CHANGED, 3)
-    assert outcome.electorate.rolls == (roll(*after),)
+    assert outcome.electorate.voter_sets == (voter_set(*after),)
     # The recall was accepted by all old voters, which may be a quorum of the new ones.
     is_known = len({1, 2, 3} & set(after)) >= outcome.electorate.current.q
     assert sorted(outcome.carried) == ([ROLE] if is_known else ["gone", ROLE])
@@ -55,7 +55,7 @@ def test_the_new_voters_alone_know_how_long_leases_last() -> None:
         cluster.down = {"n1", "n2"} | ({"n6", "n7", "n8"} if is_first else set())
 
     cluster.on_ask = keep_from_the_new
-    after = alter(cluster, record, roll(6, 7, 8), node="n3").electorate
+    after = alter(cluster, record, voter_set(6, 7, 8), node="n3").electorate
     cluster.kill("n1", "n2", "n3", "n4", "n5")
     assert 3590 < max(lease.left_s for lease in leases_of(cluster, after)) <= 3600
     assert not any(lease.left_s or lease.older_s for lease in leases_of(cluster, after, "another"))
@@ -83,7 +83,7 @@ def test_voters_of_an_earlier_version_get_one_bound_for_all_roles(silent, needs_
     cluster, record = founded(5, 9)
     renew(cluster, record, ROLE, 3600)
     cluster.faults = (Only(Way.ASK, ignore),)
-    told = leases_of(cluster, alter(cluster, record, roll(6, 7, 8, 9)).electorate)
+    told = leases_of(cluster, alter(cluster, record, voter_set(6, 7, 8, 9)).electorate)
     assert max(lease.older_s if needs_bound else lease.left_s for lease in told) > 3590
     assert any(lease.older_s for lease in told) == needs_bound
 
@@ -96,7 +96,7 @@ def test_the_shortest_leases_that_do_not_fit_share_a_bound(message_bytes: int, n
         for number in range(1, 600):
             lease = m.Renew(b"", record.polity, 1, f"{number:03}", "n1", 1, 100 * (600 - number))
             cluster.ledger(node).give_lease(lease)
-    after = alter(cluster, record, roll(4, 5, 6)).electorate
+    after = alter(cluster, record, voter_set(4, 5, 6)).electorate
     for number in (named, named + 1):
         told = leases_of(cluster, after, f"{number:03}")
         assert max(lease.older_s for lease in told) == pytest.approx(100 * (599 - named), abs=2)
@@ -108,19 +108,19 @@ def test_the_new_voters_know_the_waiters() -> None:
     place = Place("n1", 0, 1, 0)
     renew(cluster, record, ROLE, 10)
     renew(cluster, record, place.name(ROLE), 30)
-    alter(cluster, record, roll(4, 5, 6))
+    alter(cluster, record, voter_set(4, 5, 6))
     assert cluster.ledger("n4").queue(ROLE).places == (place,)
 
 
 def test_no_lease_is_sent_if_all_have_ended() -> None:
     cluster, record = founded(3, 6)
-    alter(cluster, record, roll(4, 5, 6))
+    alter(cluster, record, voter_set(4, 5, 6))
     assert not {"ListLeases", "RenewMany", "Renew"} & set(kinds(cluster))
 
 
 def test_the_old_voters_alone_cannot_decide_any_more() -> None:
     cluster, record = founded(3, 6)
-    alter(cluster, record, roll(4, 5, 6))
+    alter(cluster, record, voter_set(4, 5, 6))
     cluster.kill("n4", "n5", "n6")
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
     ended = run_operation(
@@ -133,8 +133,8 @@ def test_the_old_voters_alone_cannot_decide_any_more() -> None:
 def test_another_quorum_rule_is_a_change_too() -> None:
     cluster, record = founded(5)
     stricter = QuorumPercentage(0.7, 4)
-    outcome = alter(cluster, record, roll(1, 2, 3, 4, 5, rule=stricter))
-    assert outcome.electorate.current == roll(1, 2, 3, 4, 5, rule=stricter)
+    outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, rule=stricter))
+    assert outcome.electorate.current == voter_set(1, 2, 3, 4, 5, rule=stricter)
     assert ask(cluster, outcome.electorate, Purpose.ELECT, "n1").required == 4
 
 
@@ -148,7 +148,7 @@ def test_a_last_record_that_no_voter_has_entered_is_unfinished() -> None:
             )
 
     cluster.on_ask = cut
-    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=15.0)
+    outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=15.0)
     assert (outcome.verdict, outcome.electorate.epoch) == (Verdict.UNFINISHED, 3)
     assert outcome.may_take_effect
     cluster.heal()
@@ -170,12 +170,12 @@ def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
                 cluster.send_query(node, accepts[-1])
 
     cluster.on_ask = on_ask
-    assert alter(cluster, record, roll(1, 2, 3, 4)).verdict is Verdict.CHANGED
+    assert alter(cluster, record, voter_set(1, 2, 3, 4)).verdict is Verdict.CHANGED
 
 
 def test_a_refusal_can_show_that_a_voter_has_entered_the_record() -> None:
     cluster, record = founded(3)
-    stricter = roll(1, 2, 3, rule=QuorumPercentage(0.6, 3))
+    stricter = voter_set(1, 2, 3, rule=QuorumPercentage(0.6, 3))
     cluster.tamper = lambda node, data: (
         [(node, data)] if not isinstance(codec.decode_reply(data), m.Holding) or offered else []
     )
@@ -212,7 +212,7 @@ def test_a_failing_agent_makes_a_change_unknown_only_after_a_proposal(
 
     cluster.on_ask = on_ask
     with pytest.raises(error):
-        alter(cluster, record, roll(1, 2, 3, 4))
+        alter(cluster, record, voter_set(1, 2, 3, 4))
 
 
 @pytest.mark.slow
@@ -226,7 +226,7 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
         ask(cluster, record, Purpose.ELECT, "n1")
         die_after(cluster, messages)
         try:
-            alter(cluster, record, roll(*after))
+            alter(cluster, record, voter_set(*after))
         except Died:
             pass
         else:
@@ -236,18 +236,18 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
         assert ask(cluster, record, Purpose.ELECT, "n3", "other").verdict is Ended.WON
         known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
         assert known is not None
-        outcome = alter(cluster, known, None if known.is_joint else roll(*after), node="n2")
+        outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         if outcome.verdict is Verdict.OVERTAKEN:
             known = queries.learn_electorate(
                 cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock)
             )
             assert known is not None
-            outcome = alter(cluster, known, None if known.is_joint else roll(*after), node="n2")
+            outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         ends.add((known.epoch, outcome.verdict))
         newest = max(ledger.me().epoch for ledger in cluster.ledgers())
         assert newest == 3
         cluster.kill(*[f"n{n}" for n in range(1, 7) if n not in after])
-        final = Electorate(record.polity, 3, (roll(*after),))
+        final = Electorate(record.polity, 3, (voter_set(*after),))
         asker = f"n{after[-1]}"
         assert holds(ask(cluster, final, Purpose.QUERY, asker)) == ("n1", 1)
         assert holds(ask(cluster, final, Purpose.QUERY, asker, "other")) == ("n3", 1)
@@ -259,7 +259,7 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
 def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_stop() -> None:
     cluster, record = founded(3, 6)
     cluster.down.update({"n5", "n6"})
-    outcome = alter(cluster, record, roll(4, 5, 6), timeout_s=10.0)
+    outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=10.0)
     assert (outcome.verdict, outcome.electorate.is_joint) == (Verdict.UNFINISHED, True)
     assert set(outcome.silent) >= {"n5", "n6"}
     ended = run_operation(
@@ -285,7 +285,7 @@ def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
             cluster.down.update({"n2", "n3"})
 
     cluster.on_ask = on_ask
-    assert alter(cluster, record, roll(1, 2, 3, 4), timeout_s=8.0).verdict is verdict
+    assert alter(cluster, record, voter_set(1, 2, 3, 4), timeout_s=8.0).verdict is verdict
 
 
 def test_an_impatient_change_ends_when_serf_shows_too_few_alive() -> None:
@@ -294,7 +294,7 @@ def test_an_impatient_change_ends_when_serf_shows_too_few_alive() -> None:
     outcome = change_electorate(
         cluster.broadcaster(),
         record,
-        roll(1, 2, 3, 4),
+        voter_set(1, 2, 3, 4),
         node="n1",
         deadline=Deadline(PATIENT_S, cluster.clock),
     )
@@ -306,7 +306,7 @@ def test_a_voter_of_another_polity_stops_a_change() -> None:
     cluster, record = founded(3, 6)
     cluster.enter(cluster.record_of(["n4", "n5", "n6"], polity=b"polity-2"), "n4", "n5", "n6")
     with pytest.raises(TwoPolities):
-        alter(cluster, record, roll(1, 2, 3, 4))
+        alter(cluster, record, voter_set(1, 2, 3, 4))
 
 
 def test_a_change_reports_its_result_although_another_polity_has_answered() -> None:

@@ -10,7 +10,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as P
 from polity_cli.consensus.reconfiguration_state import RoleCopyBatch
 from polity_cli.consensus.tenure import Tenure
 from tests.consensus.changes import GROWING
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import voter_id
 
 JOINT = GROWING.electorate.joint_with(GROWING.target)
@@ -38,6 +38,6 @@ def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_th
 
 
 def test_many_or_slow_voters_get_more_time_to_answer():
-    many = GROWING._replace(electorate=GROWING.electorate._replace(rolls=(roll(*range(100)),)))
+    many = GROWING._replace(electorate=GROWING.electorate._replace(voter_sets=(voter_set(*range(100)),)))
     slow = GROWING._replace(pace=RetryTiming().for_answers_after(2.0))
     assert min(many.wait_s, slow.wait_s) > 2 * GROWING.wait_s

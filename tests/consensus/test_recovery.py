@@ -22,7 +22,7 @@ CANDIDATES = [T2.filled_by(f"n{i}", f"claim-{i}".encode()) for i in range(3)]
 A, B, C = CANDIDATES
 
 
-def roll(n: int, share: float = 0.5) -> VoterSet:
+def voter_set(n: int, share: float = 0.5) -> VoterSet:
     return VoterSet(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in range(n)), QuorumPercentage(share, 1))
 
 
@@ -35,53 +35,53 @@ def votes(*tenures: Tenure | None) -> dict[bytes, Register]:
 
 
 def test_nothing_was_ever_accepted() -> None:
-    assert recover({b"voter000": Register(B1), b"voter001": Register(B1)}, roll(3)) == VACANT
+    assert recover({b"voter000": Register(B1), b"voter001": Register(B1)}, voter_set(3)) == VACANT
 
 
 def test_the_highest_classic_ballot_counts_and_one_voter_is_enough() -> None:
     seen = votes(A, A, None)
     seen[b"voter002"] = Register(B2, Ballot(1, b"q"), Tenure(9, "n7", b"claim-7"))
-    assert recover(seen, roll(5)) == Tenure(9, "n7", b"claim-7")
+    assert recover(seen, voter_set(5)) == Tenure(9, "n7", b"claim-7")
 
 
 def test_votes_after_an_older_base_do_not_count() -> None:
     seen = votes(A, A)
     seen[b"voter002"] = Register(B2, Ballot(1, b"z"), T2)
-    assert recover(seen, roll(3)) == T2
+    assert recover(seen, voter_set(3)) == T2
 
 
 def test_the_vacancy_is_restored_from_votes_with_its_claim() -> None:
-    assert recover(votes(A, B), roll(3)) == T2
-    assert recover(votes(A, B, A, B), roll(5)) == T2
+    assert recover(votes(A, B), voter_set(3)) == T2
+    assert recover(votes(A, B, A, B), voter_set(5)) == T2
 
 
 def test_unseen_voters_may_have_voted() -> None:
-    assert recover(votes(A, A), roll(3)) == A
-    assert recover(votes(A, A, B), roll(4)) == A
-    assert recover(votes(A, A, A, B), roll(5)) == A
-    assert recover(votes(A, A, A, A, B), roll(6)) == A
+    assert recover(votes(A, A), voter_set(3)) == A
+    assert recover(votes(A, A, B), voter_set(4)) == A
+    assert recover(votes(A, A, A, B), voter_set(5)) == A
+    assert recover(votes(A, A, A, A, B), voter_set(6)) == A
 
 
 def test_two_seen_votes_and_two_unseen_voters_may_be_a_fast_quorum() -> None:
-    assert roll(5).f == 4
-    assert recover(votes(A, A, B), roll(5)) == A
-    assert recover(votes(A, B, C), roll(5)) == T2
-    assert recover(votes(A, A, B, B), roll(5)) == T2
+    assert voter_set(5).f == 4
+    assert recover(votes(A, A, B), voter_set(5)) == A
+    assert recover(votes(A, B, C), voter_set(5)) == T2
+    assert recover(votes(A, A, B, B), voter_set(5)) == T2
 
 
 def test_all_voters_seen_and_too_few_votes_is_a_vacancy() -> None:
-    assert recover(votes(A, A, B), roll(3)) == T2
-    assert recover(votes(A, A, B, B), roll(4)) == T2
+    assert recover(votes(A, A, B), voter_set(3)) == T2
+    assert recover(votes(A, A, B, B), voter_set(4)) == T2
 
 
 def test_the_most_voted_is_not_current_if_it_cannot_have_been_chosen() -> None:
-    assert recover(votes(A, A, A, B, B, C, C), roll(7)) == T2
-    assert recover(votes(A, A, B, C), roll(4)) == T2
+    assert recover(votes(A, A, A, B, B, C, C), voter_set(7)) == T2
+    assert recover(votes(A, A, B, C), voter_set(4)) == T2
 
 
 def test_voters_that_only_accepted_the_base_have_not_voted() -> None:
-    assert recover(votes(A, None), roll(3)) == T2
-    assert recover(votes(A, A, A, None, None), roll(5)) == T2
+    assert recover(votes(A, None), voter_set(3)) == T2
+    assert recover(votes(A, A, A, None, None), voter_set(5)) == T2
 
 
 def ways_to_vote(n: int) -> Iterator[tuple[Tenure | None, ...]]:
@@ -91,7 +91,7 @@ def ways_to_vote(n: int) -> Iterator[tuple[Tenure | None, ...]]:
 @pytest.mark.parametrize("share", [0.5, 0.7, 1])
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
 def test_every_quorum_recovers_the_chosen_tenure_and_no_impossible_one(n: int, share: float) -> None:
-    electorate = roll(n, share)
+    electorate = voter_set(n, share)
     q, f = electorate.q, electorate.f
     for way in ways_to_vote(n):
         ledgers = votes(*way)
@@ -107,7 +107,7 @@ def test_every_quorum_recovers_the_chosen_tenure_and_no_impossible_one(n: int, s
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
 def test_votes_cast_after_the_promises_cannot_make_another_winner(n: int) -> None:
     """After a quorum has promised, only unseen voters can vote, and recovery counts them as votes."""
-    electorate = roll(n)
+    electorate = voter_set(n)
     for way in ways_to_vote(electorate.q):
         current = recover(votes(*way), electorate)
         for late in CANDIDATES:
@@ -118,4 +118,4 @@ def test_votes_cast_after_the_promises_cannot_make_another_winner(n: int) -> Non
 def test_a_fresh_role_recovers_the_first_vacancy() -> None:
     first = [VACANT.filled_by(f"n{i}", f"claim-{i}".encode()) for i in range(2)]
     seen = {b"voter%03d" % i: Register(B1, ZERO.fast, tenure) for i, tenure in enumerate(first)}
-    assert recover(seen, roll(3)) == VACANT
+    assert recover(seen, voter_set(3)) == VACANT

@@ -22,7 +22,7 @@ COMMAND = re.compile(
     r"|resume|run|service|slots|transfer|undrain|unpin|voters|who)\b[^`]*|(?:ls|mkdir|sed|fuser) [^`.]*)"
 )
 NOT_A_NAME = re.compile(
-    r"namespace_words\(.*|(shell_option|shell_line|shlex\.quote)\(.*|words|seats|tenure\.term|roll\.n .*"
+    r"namespace_words\(.*|(shell_option|shell_line|shlex\.quote)\(.*|words|seats|tenure\.term|voter_set\.n .*"
 )
 
 

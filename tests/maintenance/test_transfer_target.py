@@ -13,7 +13,7 @@ from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unse
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.simulator.calls import alter
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_a_place_counts_although_a_change_had_no_room_for_it(simulated, seat):
     for number in range(20):
         n1.renew_place("other", Place("n1", 0, 2, number), 60, deadline=Deadline(5))
     enter(cluster, "n4")
-    alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+    alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
     assert not cluster.ledger("n4").queue("web").places
     assert standby_on(cluster.session("n4"), seat, "n4") == "present"
 

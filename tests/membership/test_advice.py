@@ -7,7 +7,7 @@ import pytest
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, VoterStatus
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY, voter_id
 
 
@@ -19,7 +19,7 @@ def five(*others, silent="", failed=""):
         for n, node in enumerate(status, 1)
     ]
     rows += [VoterStatus(node, voter_id(n).hex(), "alive", False, True) for node, n in others]
-    return VoterList(Electorate(POLITY, 1, (roll(1, 2, 3, 4, 5),)), 3, 5, 2, tuple(rows))
+    return VoterList(Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)), 3, 5, 2, tuple(rows))
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES
 from tests.cluster.commands import OK, ask, founded
 from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
 
@@ -54,7 +54,7 @@ def test_only_a_quorum_can_confirm_that_a_node_left(alive, rounds, expected):
         serf=Serf(rounds),
         namespace="polity",
         ask_agents=lambda *question: (),
-        electorate=lambda: Electorate(POLITY, 1, (roll(1, 2, 3, 4, 5),)),
+        electorate=lambda: Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)),
         members=lambda: [Node(name, "alive", True) for name in alive.split()],
     )
     assert has_left(session, "n5") is expected

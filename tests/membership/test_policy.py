@@ -13,7 +13,7 @@ from polity_cli.membership.policy import Absence, VoterFacts, next_change
 from polity_cli.membership.readiness import why_not_ready
 from polity_cli.transport.port import Node
 from tests.simulation.voter_list import released_policy
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY, voter_id
 
 DEFAULTS = ReconcileSettings()
@@ -37,7 +37,7 @@ def facts_of(
 ):
     """Each string has one digit per node."""
     return VoterFacts(
-        roll(*map(int, listed), rule=QuorumPercentage(0.5, min_votes)),
+        voter_set(*map(int, listed), rule=QuorumPercentage(0.5, min_votes)),
         responding={f"n{digit}": voter_id(int(digit)) for digit in alive},
         candidates=sorted(names(alive)),
         absent=dict.fromkeys(names(listed) - names(alive), Absence(status, gone_s)),
@@ -147,7 +147,7 @@ def test_the_cluster_is_ready_only_if_any_node_may_be_lost():
     assert why_not_ready(record, facts.responding, ()) == ""
     assert "n3 is leaving" in why_not_ready(record, facts.responding, ["n3"])
     assert "n3 cannot vote" in why_not_ready(record, facts.responding | {"n3": voter_id(9)}, ())
-    assert "changing" in why_not_ready(record.joint_with(roll(1, 2, 4)), facts.responding, ())
+    assert "changing" in why_not_ready(record.joint_with(voter_set(1, 2, 4)), facts.responding, ())
 
 
 def test_a_voter_stays_replaceable_until_it_is_seen_as_permanent(tmp_path):

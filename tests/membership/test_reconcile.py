@@ -20,11 +20,11 @@ from polity_cli.membership.reconcile import is_due, reconcile
 from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import MAJORITY, POLITY, voter_id
 from tests.support.clusters import ClusterFactory, wait_until_voting
 
-STABLE = Electorate(POLITY, 1, (roll(1, 2, 3),))
+STABLE = Electorate(POLITY, 1, (voter_set(1, 2, 3),))
 ALIVE = tuple(Node(f"n{n}", "alive", True) for n in (1, 2, 3))
 NOBODY: frozenset[str] = frozenset()
 
@@ -43,7 +43,7 @@ def due(
 def over(absences, limits, now_s):
     """Return the absent voters that are removed when enough new nodes are available."""
     members = [Node(f"n{n}", "alive", True) for n in (1, 4, 5)]
-    facts = assumed_facts(roll(1, 2, 3), members, {})._replace(absent=absences.at(now_s))
+    facts = assumed_facts(voter_set(1, 2, 3), members, {})._replace(absent=absences.at(now_s))
     return next_change(facts, limits).strike
 
 
@@ -57,11 +57,11 @@ def test_nothing_is_due_if_the_electorate_matches() -> None:
 @pytest.mark.parametrize(
     ("electorate", "more", "me", "gone"),
     [
-        (STABLE.joint_with(roll(1, 2, 3, 4)), (), ("n1", voter_id(1)), NOBODY),
+        (STABLE.joint_with(voter_set(1, 2, 3, 4)), (), ("n1", voter_id(1)), NOBODY),
         (STABLE, (Node("n4", "alive", True),), ("n1", voter_id(1)), NOBODY),
         (STABLE, (), ("n1", voter_id(9)), NOBODY),
         (
-            Electorate(POLITY, 1, (roll(1, 2, 3, 4, rule=MAJORITY),)),
+            Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, rule=MAJORITY),)),
             (),
             ("n1", voter_id(1)),
             frozenset({"n4"}),
@@ -76,7 +76,7 @@ def test_a_change_is_due_if_the_electorate_does_not_match(
 
 
 def test_a_new_node_waits_while_the_electorate_is_full() -> None:
-    full = Electorate(POLITY, 1, (roll(*range(1, MOST_VOTERS + 1)),))
+    full = Electorate(POLITY, 1, (voter_set(*range(1, MOST_VOTERS + 1)),))
     new_node = Node("n999", "alive", True)
     assert not due(full, new_node)
     assert due(full, new_node, gone=frozenset({"n7"}))

@@ -18,7 +18,7 @@ from polity_cli.serf.types import Member, Response
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import NO, Departures
 from polity_cli.voter.identity import Identity
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import MAJORITY, POLITY
 from tests.voter.marks import hardware as hardware
 
@@ -95,7 +95,7 @@ def serf(tmp_path, monkeypatch):
         monkeypatch.setattr(
             rejoin,
             "stored_electorate",
-            lambda *_: made.voters and Electorate(POLITY, 1, (roll(*made.voters, rule=MAJORITY),)),
+            lambda *_: made.voters and Electorate(POLITY, 1, (voter_set(*made.voters, rule=MAJORITY),)),
         )
         yield made
 

@@ -104,7 +104,7 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> Non
 
 def test_a_node_that_is_no_voter_cannot_be_rescued(five: Five) -> None:
     others = [e for e in five.old.voters if e.node != "n1"]
-    without = five.old._replace(epoch=3, rolls=(VoterSet(tuple(sorted(others)), five.old.current.rule),))
+    without = five.old._replace(epoch=3, voter_sets=(VoterSet(tuple(sorted(others)), five.old.current.rule),))
     five.enter(without, "n1")
     before = rows(five.path)
     with pytest.raises(Unfit, match="n1 is not one of the voters"):

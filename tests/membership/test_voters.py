@@ -16,7 +16,7 @@ from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import voter_id
 
 
@@ -63,7 +63,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
     def on_ask(message: m.Query) -> None:
         if isinstance(message, m.Accept):
             # One voter reports that the record is chosen. After that, no voter answers.
-            cluster.enter(cluster.record.joint_with(roll(1, 2, 3, 4)), "n3")
+            cluster.enter(cluster.record.joint_with(voter_set(1, 2, 3, 4)), "n3")
         elif isinstance(message, m.Fetch):
             cluster.down.update(cluster.voters())
 
@@ -100,7 +100,7 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     changed = voters.carry_out(
         late, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
     )
-    assert (changed.electorate.epoch, changed.electorate.current) == (5, roll(1, 2, 3, 4))
+    assert (changed.electorate.epoch, changed.electorate.current) == (5, voter_set(1, 2, 3, 4))
     entered = cluster.ledger("n4")
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
 
@@ -120,7 +120,7 @@ def test_a_node_leaves_a_change_to_the_one_that_began_it(
     simulated, tmp_path: Path, is_abandoned: bool
 ) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
-    joint = cluster.record.joint_with(roll(1, 2, 3, 4))
+    joint = cluster.record.joint_with(voter_set(1, 2, 3, 4))
     steps = [joint] if is_abandoned else [joint, joint.completed()]
     waits: list[float] = []
 

@@ -53,7 +53,7 @@ def the_last_record_is_chosen_by_the_new_voters_alone(patch: Patch) -> None:
     ) -> Step[Reconfiguration]:
         if not c.electorate.is_joint:
             return shipped(c, state, now_s, rng, codec)
-        alone = c.electorate._replace(rolls=c.electorate.rolls[1:])
+        alone = c.electorate._replace(voter_sets=c.electorate.voter_sets[1:])
         step = shipped(c._replace(electorate=alone), state, now_s, rng, codec)
         return step._replace(state=step.state._replace(electorate=c.electorate))
 

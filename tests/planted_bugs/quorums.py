@@ -86,18 +86,18 @@ def _votes_at_the_highest(promises: dict[bytes, State]) -> tuple[Ballot, Counter
 def _recover_with(patch: Patch, pick: Callable[[Counter[Tenure], int, VoterSet], Tenure]) -> None:
     """Have recovery `pick` among the votes of a fast ballot; it gets the number of unseen voters."""
 
-    def recover(promises: dict[bytes, State], roll: VoterSet) -> Tenure:
+    def recover(promises: dict[bytes, State], voter_set: VoterSet) -> Tenure:
         highest, votes = _votes_at_the_highest(promises)
-        return pick(votes, roll.n - len(promises), roll) if highest.is_fast else min(votes)
+        return pick(votes, voter_set.n - len(promises), voter_set) if highest.is_fast else min(votes)
 
     patch.setattr(tally, "recover", recover)
 
 
 @bug(ModelCheck(ELECTION_AND_RECALL, "S2"), RandomSchedules("5"))
 def recovery_ignores_unseen_votes(patch: Patch) -> None:
-    def pick(votes: Counter[Tenure], unseen: int, roll: VoterSet) -> Tenure:
+    def pick(votes: Counter[Tenure], unseen: int, voter_set: VoterSet) -> Tenure:
         tenure, count = votes.most_common(1)[0]
-        return tenure if count >= roll.f else tenure.vacancy_before()
+        return tenure if count >= voter_set.f else tenure.vacancy_before()
 
     _recover_with(patch, pick)
 
@@ -105,18 +105,18 @@ def recovery_ignores_unseen_votes(patch: Patch) -> None:
 @bug(ModelCheck(SPLIT_VOTE, "S1"), RandomSchedules("4"))
 def recovery_takes_any_vote(patch: Patch) -> None:
     """This is safe with three voters: see `recovery_takes_any_vote_of_three`."""
-    _recover_with(patch, lambda votes, unseen, roll: min(votes, key=lambda t: t.claim))
+    _recover_with(patch, lambda votes, unseen, voter_set: min(votes, key=lambda t: t.claim))
 
 
 @bug(ModelCheck(ELECTION_AND_RECALL, "S2"), RandomSchedules("5"))
 def recovery_takes_no_vote(patch: Patch) -> None:
-    _recover_with(patch, lambda votes, unseen, roll: next(iter(votes)).vacancy_before())
+    _recover_with(patch, lambda votes, unseen, voter_set: next(iter(votes)).vacancy_before())
 
 
 @harmless(ModelCheck(TWO_ELECTIONS_OF_FOUR, ""), RandomSchedules("4", 150), RandomSchedules("5", 150))
 def recovery_takes_the_most_voted(patch: Patch) -> None:
     """A tenure that may be chosen has more than half of the votes seen; without one, any will do."""
-    _recover_with(patch, lambda votes, unseen, roll: votes.most_common(1)[0][0])
+    _recover_with(patch, lambda votes, unseen, voter_set: votes.most_common(1)[0][0])
 
 
 @harmless(ModelCheck(TWO_ELECTIONS, ""), RandomSchedules("3", 150))
@@ -186,9 +186,9 @@ def settled_by_one_tenure_at_several_ballots(patch: Patch) -> None:
 @bug(ModelCheck(SECOND_AT_ONE_VOTER, "S3"), RandomSchedules("3all"))
 def a_stand_is_void_one_voter_early(patch: Patch) -> None:
     def is_void(states: tally.States, electorate: Electorate, ballot: Ballot, tenure: Tenure) -> bool:
-        roll = electorate.current
+        voter_set = electorate.current
         lost = tally.select(states, lambda s: s.promised == ballot and s.tenure != tenure)
-        return roll.count(lost) >= 2 * roll.n - roll.q - roll.f
+        return voter_set.count(lost) >= 2 * voter_set.n - voter_set.q - voter_set.f
 
     patch.setattr(tally, "is_void", is_void)
 

@@ -164,8 +164,8 @@ def bare_promises_are_not_listed(patch: Patch) -> None:
 
 def _quorum_of(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
     def is_quorum(self: Electorate, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        roll = pick(self)
-        return roll.count(ids) >= max(roll.q, at_least)
+        voter_set = pick(self)
+        return voter_set.count(ids) >= max(voter_set.q, at_least)
 
     patch.setattr(Electorate, "is_quorum", is_quorum)
 
@@ -176,7 +176,7 @@ def _judge_new_votes_where_there_are_no_old_ones(patch: Patch) -> None:
     def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
         if any(electorate.current.node_of(v) for v in tally.promises(states, ballot)):
             return shipped(states, electorate, ballot)
-        return shipped(states, electorate._replace(rolls=electorate.rolls[::-1]), ballot)
+        return shipped(states, electorate._replace(voter_sets=electorate.voter_sets[::-1]), ballot)
 
     patch.setattr(tally, "current_of", current_of)
 
@@ -223,8 +223,8 @@ def nodes_stand_in_a_joint_epoch(patch: Patch) -> None:
 def fast_votes_of_old_are_judged_by_the_new_roll(patch: Patch) -> None:
     def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
         promised = tally.promises(states, ballot)
-        roll = electorate.goal
-        return recover({v: s for v, s in states.items() if v in promised and roll.node_of(v)}, roll)
+        voter_set = electorate.goal
+        return recover({v: s for v, s in states.items() if v in promised and voter_set.node_of(v)}, voter_set)
 
     patch.setattr(tally, "current_of", current_of)
 
@@ -238,8 +238,8 @@ def new_voters_are_not_heard_in_a_joint_epoch(patch: Patch) -> None:
 
     def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
         promised = tally.promises(states, ballot)
-        roll = electorate.current
-        return recover({v: s for v, s in states.items() if v in promised and roll.node_of(v)}, roll)
+        voter_set = electorate.current
+        return recover({v: s for v, s in states.items() if v in promised and voter_set.node_of(v)}, voter_set)
 
     patch.setattr(tally, "current_of", current_of)
 
@@ -258,7 +258,7 @@ def _carry_by(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
     shipped = carry_over._decided
 
     def decided(c: Reconfiguration, carry: carry_over.RoleCopyBatch) -> frozenset[str]:
-        alone = c.electorate._replace(rolls=(pick(c.electorate),))
+        alone = c.electorate._replace(voter_sets=(pick(c.electorate),))
         return shipped(c._replace(electorate=alone), carry)
 
     patch.setattr(carry_over, "_decided", decided)
@@ -308,7 +308,7 @@ def what_a_quorum_of_the_old_voters_accepted_is_not_carried_over(patch):
         found = shipped(answers, electorate, is_ahead)
         if found is None:
             return None
-        alone = electorate._replace(rolls=(electorate.current,) * 2)
+        alone = electorate._replace(voter_sets=(electorate.current,) * 2)
         return shipped({v: it for v, it in answers.items() if electorate.current.node_of(v)}, alone, is_ahead)
 
     patch.setattr(inventory, "read", read)
@@ -324,7 +324,7 @@ def the_new_voters_list_the_roles(patch: Patch) -> None:
         c: Reconfiguration, answer: m.BallotList, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
         right[c.electorate.epoch] = c.electorate
-        new = c.electorate._replace(rolls=(c.electorate.goal,) * 2)
+        new = c.electorate._replace(voter_sets=(c.electorate.goal,) * 2)
         step = shipped_list(c._replace(electorate=new), answer, now_s, rng, codec)
         return step._replace(state=step.state._replace(electorate=c.electorate))
 

@@ -65,7 +65,7 @@ def a_role_that_was_carried_ahead_is_not_carried_again(patch):
 def the_voters_that_stay_carry_roles_ahead_alone(patch):
     def deciding(change):
         return (
-            change.electorate._replace(rolls=(change.target,) * 2)
+            change.electorate._replace(voter_sets=(change.target,) * 2)
             if change.roles.is_ahead
             else change.electorate
         )

@@ -36,7 +36,7 @@ from polity_cli.run.use import record_use
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 from tests.simulator.calls import Died, alter
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 
 SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
 NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
@@ -161,7 +161,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
     seen = {look()}
     cluster.on_ask = die_at_the_leases
     with pytest.raises(Died):
-        alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+        alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
     cluster.on_ask = lambda _: None
     for _ in range(3):
         cluster.sleep(3.0)
@@ -169,7 +169,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
             cluster.ledger(node).give_lease(handed_on[0])
         if looks_while_joint:
             seen.add(look())
-    alter(cluster, n1.electorate(), roll(1, 2, 3, 4))
+    alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
     assert {*seen, look()} == {takeover.LeaseVerdict.UNKNOWN}
 
 

@@ -130,8 +130,12 @@ class Checker(Observer):
 
     def change_began(self, op: SimChange) -> None:
         self.changes.append(op)
-        roll, epoch = op.target, op.electorate.epoch
-        wants = "finish a change" if roll is None else f"have {', '.join(e.node for e in roll.voters)} vote"
+        voter_set, epoch = op.target, op.electorate.epoch
+        wants = (
+            "finish a change"
+            if voter_set is None
+            else f"have {', '.join(e.node for e in voter_set.voters)} vote"
+        )
         self.say(lambda: f"{op.name}: {op.home} wants to {wants}, and knows epoch {epoch}")
 
     def change_moved(self, op: SimChange, step: Step[Reconfiguration]) -> None:

@@ -44,7 +44,7 @@ class ElectorateMonitor:
 
     def __init__(self, first: Electorate, wanted: Iterable[Voters]) -> None:
         self._quorums = {
-            voters.roll: _Quorums(frozenset(map(name_of, voters.numbers)), voters.q, voters.f)
+            voters.voter_set: _Quorums(frozenset(map(name_of, voters.numbers)), voters.q, voters.f)
             for voters in wanted
         }
         self._records = {first.epoch: first}
@@ -81,7 +81,9 @@ class ElectorateMonitor:
         if epoch not in self._records:
             assert data is not None, "a voter that enters a record holds it"
             record = electorate_codec.decode_record(data)
-            if record.epoch != epoch or any(roll not in self._quorums for roll in record.rolls):
+            if record.epoch != epoch or any(
+                voter_set not in self._quorums for voter_set in record.voter_sets
+            ):
                 raise Violation(
                     f"S5: {voter} enters a record of epoch {epoch} that no coordinator wants: {record}"
                 )
@@ -101,7 +103,7 @@ class ElectorateMonitor:
         votes = self._votes[epoch, register.accepted, digest]
         votes.add(voter)
         self.claims.add(register.tenure.claim)
-        quorums = self._quorums[self._records[epoch].rolls[-1]]
+        quorums = self._quorums[self._records[epoch].voter_sets[-1]]
         if len(votes & quorums.voters) < quorums.q:
             return
         if self._chosen.setdefault(epoch + 1, bytes.fromhex(digest)) != bytes.fromhex(digest):
@@ -112,10 +114,10 @@ class ElectorateMonitor:
 
     def is_enough(self, votes: set[str], epoch: int, *, fast: bool) -> bool:
         """True if these votes choose a tenure in this epoch."""
-        rolls = [self._quorums[roll] for roll in self._records[epoch].rolls]
+        voter_sets = [self._quorums[voter_set] for voter_set in self._records[epoch].voter_sets]
         if fast:
-            return len(rolls) == 1 and len(votes & rolls[0].voters) >= rolls[0].f
-        return all(len(votes & roll.voters) >= roll.q for roll in rolls)
+            return len(voter_sets) == 1 and len(votes & voter_sets[0].voters) >= voter_sets[0].f
+        return all(len(votes & voter_set.voters) >= voter_set.q for voter_set in voter_sets)
 
 
 class RoleMonitor:
@@ -268,6 +270,6 @@ def _digest_of(record: Electorate) -> bytes:
 
 
 def _follows(last: Electorate, record: Electorate) -> bool:
-    if len(last.rolls) == 1:
-        return len(record.rolls) == 2 and record.rolls[0] == last.rolls[0]
-    return record.rolls == last.rolls[1:]
+    if len(last.voter_sets) == 1:
+        return len(record.voter_sets) == 2 and record.voter_sets[0] == last.voter_sets[0]
+    return record.voter_sets == last.voter_sets[1:]

@@ -150,7 +150,7 @@ def _check_alone(
 def _finish_changes(schedule: RandomSchedule, home: int) -> None:
     """Have one coordinator bring about the electorate that is wanted."""
     net, goal = schedule.net, schedule.plan.goal
-    wanted = schedule.electorates[goal].roll
+    wanted = schedule.electorates[goal].voter_set
     known = schedule.record_known_to(home)
     for turn in range(CHANGES):
         net.clear()

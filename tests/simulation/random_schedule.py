@@ -208,7 +208,7 @@ class RandomSchedule:
         op = SimChange(
             self.net,
             known,
-            None if planned.target is None else self.electorates[planned.target].roll,
+            None if planned.target is None else self.electorates[planned.target].voter_set,
             name=planned.name,
             home=f"n{planned.home}",
             rng=self._randomness(planned.number, planned.home),

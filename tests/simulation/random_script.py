@@ -109,7 +109,7 @@ class RandomScript(Script):
         """Change the voters phase by phase, with trouble in between. A rival may take over at any phase."""
         chance = self._chance
         target = chance.choice(
-            [at for at, it in enumerate(self.electorates) if it.roll != self._newest().current]
+            [at for at, it in enumerate(self.electorates) if it.voter_set != self._newest().current]
         )
         change, epoch = None, self._newest().epoch | 1
         for _ in range(_STEPS):
@@ -213,11 +213,11 @@ class RandomScript(Script):
 
     def _quorum(self, op=None) -> list[int]:
         """As few nodes as make a quorum of each set of voters that matters now."""
-        rolls = [*self._newest().rolls, *filter(None, [getattr(op, "target", None)])]
+        voter_sets = [*self._newest().voter_sets, *filter(None, [getattr(op, "target", None)])]
         nodes = self._chance.sample(self._nodes, len(self._nodes))
         for node in sorted(nodes, key=lambda node: node != self._away or self._chance.random() < 0.1):
             rest = {f"n{other}" for other in nodes if other != node}
-            if all(sum(e.node in rest for e in roll.voters) >= roll.q for roll in rolls):
+            if all(sum(e.node in rest for e in voter_set.voters) >= voter_set.q for voter_set in voter_sets):
                 nodes.remove(node)
         return nodes
 

@@ -181,7 +181,7 @@ class Script:
         op = SimChange(
             self.net,
             known or self.first,
-            None if known else self.electorates[target].roll,
+            None if known else self.electorates[target].voter_set,
             name=f"C{len(self.checker.changes)}",
             home=f"n{home}",
             rng=self._rng,

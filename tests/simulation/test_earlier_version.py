@@ -114,6 +114,6 @@ def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_enters_the_next_r
     above = horizon.at(4, 6)
     with ledger.transaction(ELECTORATE) as transaction:
         transaction.save(m.Register(confirmed_ballot=above, confirmed=horizon.vacancy(above)))
-    enter(ledger, first.joint_with(ONE.roll))
+    enter(ledger, first.joint_with(ONE.voter_set))
     assert ledger.roles() == []
     ledgers.close()

@@ -87,7 +87,7 @@ def test_a_filled_tenure_names_the_vacancy_before_it():
 
 FIRST = founding_record(THREE)
 OTHERS = majority_of(3, 4, 5)
-JOINT = FIRST.joint_with(OTHERS.roll)
+JOINT = FIRST.joint_with(OTHERS.voter_set)
 
 
 def electorates() -> ElectorateMonitor:
@@ -127,17 +127,17 @@ def test_two_records_of_one_epoch_are_refused():
     monitor = electorates()
     accept_record(monitor, "01", JOINT)
     with pytest.raises(Violation, match="S5: two records of epoch 2 are chosen"):
-        accept_record(monitor, "12", FIRST.joint_with(FIVE.roll), C)
+        accept_record(monitor, "12", FIRST.joint_with(FIVE.voter_set), C)
     enter(monitor, "n0", JOINT)
     with pytest.raises(Violation, match="S5: n1 enters a record of epoch 2 that is not chosen"):
-        enter(monitor, "n1", FIRST.joint_with(FIVE.roll))
+        enter(monitor, "n1", FIRST.joint_with(FIVE.voter_set))
 
 
 @pytest.mark.parametrize(
     ("record", "why"),
     [
-        (JOINT._replace(rolls=(FIVE.roll, OTHERS.roll)), "does not follow"),
-        (JOINT._replace(rolls=(THREE.roll, majority_of(0, 1).roll)), "no coordinator wants"),
+        (JOINT._replace(voter_sets=(FIVE.voter_set, OTHERS.voter_set)), "does not follow"),
+        (JOINT._replace(voter_sets=(THREE.voter_set, majority_of(0, 1).voter_set)), "no coordinator wants"),
     ],
 )
 def test_a_record_that_does_not_follow_is_refused(record, why):

@@ -164,7 +164,7 @@ def node_names(count):
     return [f"n{number}" for number in range(1, count + 1)]
 
 
-def roll(*numbers, rule=SimpleMajority):
+def voter_set(*numbers, rule=SimpleMajority):
     """The voters of the nodes with these numbers."""
     return VoterSet(tuple(sorted(Enrolled(voter_id(number), f"n{number}") for number in numbers)), rule)
 

@@ -56,7 +56,7 @@ class Voters(NamedTuple):
     rule: QuorumRule = MAJORITY
 
     @property
-    def roll(self) -> VoterSet:
+    def voter_set(self) -> VoterSet:
         enrolled = (Enrolled(voter_id(i), f"n{node_of(i)}") for i in self.numbers)
         return VoterSet(tuple(sorted(enrolled)), self.rule)
 
@@ -112,7 +112,7 @@ def node_count(shape: str) -> int:
 
 @cache
 def founding_record(voters: Voters) -> Electorate:
-    return first_record(POLITY, voters.roll.voters, voters.rule)
+    return first_record(POLITY, voters.voter_set.voters, voters.rule)
 
 
 def enter(ledger: Ledger, record: Electorate) -> None:

@@ -10,7 +10,7 @@ from polity_cli.status import idle, status, survey
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
 from tests.simulator.calls import alter
-from tests.simulator.cluster import roll
+from tests.simulator.cluster import voter_set
 from tests.simulator.faults import Slow
 from tests.status.histories import NOW
 
@@ -108,7 +108,7 @@ def test_voters_that_have_joined_show_since_when_roles_are_really_held(simulated
     start_web(cluster)
     cluster.session("n1").elect("primary")
     set_clocks(cluster, joined_at)
-    alter(cluster, cluster.record, roll(1, 2, 3))
+    alter(cluster, cluster.record, voter_set(1, 2, 3))
     for role in ("web", "primary"):
         cluster.session("n3").who(role)
     cluster.faults = [Slow("n1", 0.02)]

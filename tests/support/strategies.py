@@ -217,7 +217,7 @@ replies: SearchStrategy[m.Reply] = st.one_of(*REPLIES.values())
 
 
 @st.composite
-def rolls(draw: st.DrawFn, *, most: int = 8) -> VoterSet:
+def voter_sets(draw: st.DrawFn, *, most: int = 8) -> VoterSet:
     """Sorted voters with unique ids, and a quorum rule that is safe for their number."""
     chosen = sorted(draw(st.sets(ids, min_size=1, max_size=most)))
     voters = tuple(Enrolled(voter, draw(nodes)) for voter in chosen)
@@ -228,6 +228,6 @@ def rolls(draw: st.DrawFn, *, most: int = 8) -> VoterSet:
 @st.composite
 def records(draw: st.DrawFn) -> Electorate:
     """The record of a stable or joint electorate."""
-    both = draw(st.lists(rolls(), min_size=1, max_size=2))
+    both = draw(st.lists(voter_sets(), min_size=1, max_size=2))
     epoch = draw(st.one_of(st.integers(0, 9), st.just(MAX_EPOCH // 2 - 1))) * 2 + len(both)
     return Electorate(draw(ids), epoch, tuple(both))

@@ -15,7 +15,7 @@ from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
-from tests.simulator.cluster import Cluster, founded, roll
+from tests.simulator.cluster import Cluster, founded, voter_set
 from tests.support.ledgers import ballot
 from tests.voter.voters import (
     ATTEMPT,
@@ -280,11 +280,11 @@ def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.R
 @pytest.mark.parametrize(
     "bend",
     [
-        lambda r: r.joint_with(roll(4, 5, 6))._replace(rolls=(roll(1, 2), roll(4, 5, 6))),
+        lambda r: r.joint_with(voter_set(4, 5, 6))._replace(voter_sets=(voter_set(1, 2), voter_set(4, 5, 6))),
         lambda r: r._replace(epoch=3),
-        lambda r: r._replace(epoch=3, rolls=(roll(4, 5, 6),)),
-        lambda r: r.joint_with(roll(4, 5, 6))._replace(epoch=4),
-        lambda r: r.joint_with(roll(4, 5, 6))._replace(polity=b"polity-2"),
+        lambda r: r._replace(epoch=3, voter_sets=(voter_set(4, 5, 6),)),
+        lambda r: r.joint_with(voter_set(4, 5, 6))._replace(epoch=4),
+        lambda r: r.joint_with(voter_set(4, 5, 6))._replace(polity=b"polity-2"),
     ],
 )
 def test_a_voter_accepts_only_a_record_that_follows_its_own(
@@ -292,16 +292,16 @@ def test_a_voter_accepts_only_a_record_that_follows_its_own(
 ) -> None:
     lax = QuorumPercentage(0.5, 1)
     cluster, record = founded(3, 6)
-    record = record._replace(rolls=(roll(1, 2, 3, rule=lax),))
+    record = record._replace(voter_sets=(voter_set(1, 2, 3, rule=lax),))
     cluster.enter(record._replace(epoch=5))
     record = record._replace(epoch=5)
-    good = accept_of(cluster, record, record.joint_with(roll(4, 5, 6)))
+    good = accept_of(cluster, record, record.joint_with(voter_set(4, 5, 6)))
     assert isinstance(good, m.State)
     assert good.accepted.round == 9
     bent = bend(record._replace(epoch=1))
     bent = bent._replace(epoch=bent.epoch + 4)
-    if bent.rolls[0] == roll(1, 2):
-        bent = bent._replace(rolls=(roll(1, 2, rule=lax), bent.rolls[1]))
+    if bent.voter_sets[0] == voter_set(1, 2):
+        bent = bent._replace(voter_sets=(voter_set(1, 2, rule=lax), bent.voter_sets[1]))
     refused = accept_of(cluster, record, bent)
     assert isinstance(refused, m.Refusal)
     assert refused.reason in (m.NO_RECORD, m.UNUSABLE)

@@ -118,7 +118,7 @@ def only_garbled(data: bytes) -> bool:
     return refused == len(decoders)
 
 
-def roll(size: int, *, names: int = 1, rule: QuorumRule = SIMPLE) -> VoterSet:
+def voter_set(size: int, *, names: int = 1, rule: QuorumRule = SIMPLE) -> VoterSet:
     return VoterSet(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:03d}" * names) for i in range(size)), rule)
 
 

@@ -20,7 +20,7 @@ from tests.wire.samples import (
     SIMPLE,
     flip,
     packed,
-    roll,
+    voter_set,
 )
 
 
@@ -33,7 +33,9 @@ def named_in_full(size: int) -> VoterSet:
 def test_a_decoded_record_is_the_encoded_one(record: Electorate) -> None:
     back = electorate_codec.decode_record(electorate_codec.encode_record(record))
     assert back == record
-    assert all(type(roll) is VoterSet and type(roll.rule) is QuorumRule for roll in back.rolls)
+    assert all(
+        type(voter_set) is VoterSet and type(voter_set.rule) is QuorumRule for voter_set in back.voter_sets
+    )
     assert all(type(e) is Enrolled for e in back.voters)
 
 
@@ -75,7 +77,7 @@ def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(recor
 
 
 def test_a_small_record_is_one_page_and_no_record_none() -> None:
-    data = electorate_codec.encode_record(Electorate(ID, 1, (roll(5),)))
+    data = electorate_codec.encode_record(Electorate(ID, 1, (voter_set(5),)))
     assert electorate_codec.pages(data) == [data]
     assert electorate_codec.pages(b"") == []
 
@@ -83,33 +85,33 @@ def test_a_small_record_is_one_page_and_no_record_none() -> None:
 @pytest.mark.parametrize(
     ("record", "why"),
     [
-        (Electorate(ID, 1, (roll(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 distinct voters"),
-        (Electorate(ID, 1, (roll(0),)), "1 to 255 distinct voters"),
-        (Electorate(ID, 1, (VoterSet(roll(3).voters[::-1], SIMPLE),)), "in sorted order"),
-        (Electorate(ID, 1, (VoterSet(roll(3).voters + roll(3).voters, SIMPLE),)), "distinct"),
-        (Electorate(ID, 1, (roll(5, rule=QuorumRule(300_000, 1)),)), "unsafe"),
-        (Electorate(ID, 1, (roll(2),)), "votes, but there are only"),
-        (Electorate(ID, 1, (roll(5, rule=QuorumRule(500_000, 300)),)), "0 to 255"),
-        (Electorate(ID, 1, (roll(5, rule=QuorumRule(1_000_001, 3)),)), "0 to 1000000"),
-        (Electorate(ID, 1, (roll(3, names=43),)), "1 to 128 bytes"),
+        (Electorate(ID, 1, (voter_set(electorate_codec.MAX_VOTERS + 1),)), "1 to 255 distinct voters"),
+        (Electorate(ID, 1, (voter_set(0),)), "1 to 255 distinct voters"),
+        (Electorate(ID, 1, (VoterSet(voter_set(3).voters[::-1], SIMPLE),)), "in sorted order"),
+        (Electorate(ID, 1, (VoterSet(voter_set(3).voters + voter_set(3).voters, SIMPLE),)), "distinct"),
+        (Electorate(ID, 1, (voter_set(5, rule=QuorumRule(300_000, 1)),)), "unsafe"),
+        (Electorate(ID, 1, (voter_set(2),)), "votes, but there are only"),
+        (Electorate(ID, 1, (voter_set(5, rule=QuorumRule(500_000, 300)),)), "0 to 255"),
+        (Electorate(ID, 1, (voter_set(5, rule=QuorumRule(1_000_001, 3)),)), "0 to 1000000"),
+        (Electorate(ID, 1, (voter_set(3, names=43),)), "1 to 128 bytes"),
         (Electorate(ID, 1, (VoterSet((Enrolled(ID, ""),), QuorumRule(500_000, 1)),)), "1 to 128 bytes"),
-        (Electorate(ID, 0, (roll(3),)), "invalid version number"),
-        (Electorate(ID, 2, (roll(3),)), "invalid version number"),
-        (Electorate(ID, 3, (roll(3), roll(4))), "invalid version number"),
-        (Electorate(ID, EPOCH + 1, (roll(3),)), "number"),
-        (Electorate(b"", 1, (roll(3),)), "8 bytes"),
+        (Electorate(ID, 0, (voter_set(3),)), "invalid version number"),
+        (Electorate(ID, 2, (voter_set(3),)), "invalid version number"),
+        (Electorate(ID, 3, (voter_set(3), voter_set(4))), "invalid version number"),
+        (Electorate(ID, EPOCH + 1, (voter_set(3),)), "number"),
+        (Electorate(b"", 1, (voter_set(3),)), "8 bytes"),
         (Electorate(ID, 1, ()), "array"),
-        (Electorate(ID, 1, (roll(3), roll(3), roll(3))), "array"),
+        (Electorate(ID, 1, (voter_set(3), voter_set(3), voter_set(3))), "array"),
     ],
 )
 def test_an_invalid_record_is_neither_encoded_nor_decoded(record: Electorate, why: str) -> None:
-    rolls = [
-        [[[e.voter, e.node] for e in roll.voters], roll.rule.millionths, roll.rule.min_votes]
-        for roll in record.rolls
+    voter_sets = [
+        [[[e.voter, e.node] for e in voter_set.voters], voter_set.rule.millionths, voter_set.rule.min_votes]
+        for voter_set in record.voter_sets
     ]
     with pytest.raises(codec.Garbled, match=why):
         electorate_codec.decode_record(
-            packed(electorate_codec.RECORD_VERSION, record.polity, record.epoch, rolls)
+            packed(electorate_codec.RECORD_VERSION, record.polity, record.epoch, voter_sets)
         )
     with pytest.raises(codec.Garbled, match=why):
         electorate_codec.encode_record(record)
@@ -117,7 +119,7 @@ def test_an_invalid_record_is_neither_encoded_nor_decoded(record: Electorate, wh
 
 def test_a_record_has_one_encoding_only() -> None:
     """With a second encoding, one record would have two digests."""
-    record = Electorate(ID, 1, (roll(3),))
+    record = Electorate(ID, 1, (voter_set(3),))
     data = electorate_codec.encode_record(record)
     longer = data[:1] + b"\xcc\x01" + data[2:]  # the version as an uint8 instead of a fixint
     assert msgpack.unpackb(longer) == msgpack.unpackb(data)

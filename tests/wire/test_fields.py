@@ -18,7 +18,7 @@ from tests.wire.samples import (
     decode,
     only_garbled,
     packed,
-    roll,
+    voter_set,
     with_field,
 )
 
@@ -64,7 +64,7 @@ def test_a_message_of_the_previous_version_is_refused_by_its_version() -> None:
 
 @pytest.mark.parametrize("version", [0, -1, True, 1.0, "1", b"1", None, [1]])
 def test_an_invalid_version_is_garbled(version: object) -> None:
-    for whole in (*SAMPLES, electorate_codec.encode_record(Electorate(ID, 1, (roll(3),)))):
+    for whole in (*SAMPLES, electorate_codec.encode_record(Electorate(ID, 1, (voter_set(3),)))):
         data = with_field(whole, (0,), version)
         for decoder in (codec.decode_message, codec.decode_reply, electorate_codec.decode_record):
             with pytest.raises(codec.Garbled) as caught:

@@ -8,25 +8,28 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def size_of(roll: VoterSet, answering: int | None = None) -> str:
+def size_of(voter_set: VoterSet, answering: int | None = None) -> str:
     """Describe a set of voters: how many there are, the quorum, and how many may fail.
 
     `answering` is the number of voters that currently answer and can write. It defaults to all of them.
     """
-    if answering is not None and answering < roll.n:
-        spare = answering - roll.q
+    if answering is not None and answering < voter_set.n:
+        spare = answering - voter_set.q
         outlook = "there is no quorum" if spare < 0 else f"{spare or 'none'} may fail"
-        return f"{counted(roll.n, 'voter')}, quorum {roll.q} ({roll.rule}); {answering} answer, so {outlook}"
-    may_fail = roll.n - roll.q or "none"
-    return f"{counted(roll.n, 'voter')}, quorum {roll.q} ({roll.rule}), {may_fail} may fail"
+        return (
+            f"{counted(voter_set.n, 'voter')}, quorum {voter_set.q} ({voter_set.rule}); "
+            f"{answering} answer, so {outlook}"
+        )
+    may_fail = voter_set.n - voter_set.q or "none"
+    return f"{counted(voter_set.n, 'voter')}, quorum {voter_set.q} ({voter_set.rule}), {may_fail} may fail"
 
 
 def founded(electorate: Electorate, *, is_new: bool = True) -> str:
     """Return the sentence that announces a bootstrapped cluster, with its voters and its quorum."""
-    roll = electorate.current
+    voter_set = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (
         f"cluster {electorate.polity.hex()} {'is' if is_new else 'was already'} bootstrapped: "
-        f"{counted(roll.n, 'voter')} ({names}), quorum {roll.q} ({roll.rule}); "
-        f"{roll.n - roll.q or 'none'} may fail"
+        f"{counted(voter_set.n, 'voter')} ({names}), quorum {voter_set.q} ({voter_set.rule}); "
+        f"{voter_set.n - voter_set.q or 'none'} may fail"
     )

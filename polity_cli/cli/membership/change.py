@@ -182,8 +182,13 @@ def _change(
 def _data(
     outcome: str, plan: VoterSetPlan, electorate: Electorate, carried: tuple[str, ...], seconds: float
 ) -> dict[str, object]:
-    def size(roll: VoterSet, answering: int) -> dict[str, int]:
-        return {"population": roll.n, "quorum": roll.q, "may_fail": roll.n - roll.q, "answer": answering}
+    def size(voter_set: VoterSet, answering: int) -> dict[str, int]:
+        return {
+            "population": voter_set.n,
+            "quorum": voter_set.q,
+            "may_fail": voter_set.n - voter_set.q,
+            "answer": answering,
+        }
 
     return {
         "outcome": outcome,

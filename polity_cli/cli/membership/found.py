@@ -79,15 +79,15 @@ def found(
         if not is_new:
             has_minimum = context.get_parameter_source("min_votes") is not ParameterSource.DEFAULT
             _check_match(electorate, expect, given_rule, has_minimum=has_minimum)
-        roll = electorate.current
+        voter_set = electorate.current
         data = {
             "outcome": "founded" if is_new else "already_founded",
             "polity": electorate.polity.hex(),
             "epoch": electorate.epoch,
-            "quorum": roll.q,
-            "population": roll.n,
-            "may_fail": roll.n - roll.q,
-            "rule": str(roll.rule),
+            "quorum": voter_set.q,
+            "population": voter_set.n,
+            "may_fail": voter_set.n - voter_set.q,
+            "rule": str(voter_set.rule),
             "voters": [{"node": e.node, "voter": e.voter.hex()} for e in electorate.voters],
             "hint": advice(electorate),
             "seconds": invocation.seconds(),
@@ -101,19 +101,19 @@ def _check_match(
     electorate: Electorate, expect: int | None, rule: QuorumRule | None, *, has_minimum: bool
 ) -> None:
     """Raise FoundingRefused if the existing polity does not match the given options."""
-    roll = electorate.current
+    voter_set = electorate.current
     hint = (
         "run `polity voters` to see the current voters and quorum. To change them, use `polity voters add` "
         "or `polity voters rule`"
     )
-    if expect is not None and roll.n < expect:
+    if expect is not None and voter_set.n < expect:
         raise FoundingRefused(
-            f"the cluster is already bootstrapped with {roll.n} voters, not {expect}", hint=hint
+            f"the cluster is already bootstrapped with {voter_set.n} voters, not {expect}", hint=hint
         )
-    if rule is None or rule == roll.rule:
+    if rule is None or rule == voter_set.rule:
         return
     # Up to 0.4.0, the same command stored a minimum of 3. A script that repeats it must still succeed.
-    if has_minimum or roll.rule != rule._replace(min_votes=SimpleMajority.min_votes):
+    if has_minimum or voter_set.rule != rule._replace(min_votes=SimpleMajority.min_votes):
         raise FoundingRefused(
-            f"the cluster is already bootstrapped with a different quorum rule ({roll.rule})", hint=hint
+            f"the cluster is already bootstrapped with a different quorum rule ({voter_set.rule})", hint=hint
         )

@@ -104,15 +104,15 @@ def rescue(
 
 
 def _data(memory: LedgerContent) -> dict[str, object]:
-    roll = memory.electorate.current
+    voter_set = memory.electorate.current
     return {
         "outcome": "shown",
         "node": memory.node,
         "voter": memory.me.voter.hex(),
         "polity": memory.me.polity.hex(),
         "epoch": memory.me.epoch,
-        "quorum": roll.q,
-        "population": roll.n,
+        "quorum": voter_set.q,
+        "population": voter_set.n,
         "voters": [{"node": e.node, "voter": e.voter.hex()} for e in memory.electorate.voters],
         "roles": [row._asdict() | {"old_term": None} for row in memory.roles],
         "ledger": memory.path,
@@ -177,9 +177,9 @@ def _table(rows: list[tuple[LatestTenure, str]]) -> list[str]:
 
 
 def _describe(electorate: Electorate) -> str:
-    roll = electorate.current
+    voter_set = electorate.current
     names = ", ".join(e.node for e in electorate.voters)
     return (
         f"voter list version {electorate.epoch} of cluster {electorate.polity.hex()}, "
-        f"{counted(roll.n, 'voter')} ({names}), quorum {roll.q}"
+        f"{counted(voter_set.n, 'voter')} ({names}), quorum {voter_set.q}"
     )

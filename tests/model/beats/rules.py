@@ -46,10 +46,10 @@ class Bug(Enum):
 
 
 class Case(NamedTuple):
-    """`rolls` are the electorates in their order, with a digit for each voter."""
+    """`voter_sets` are the electorates in their order, with a digit for each voter."""
 
     name: str
-    rolls: tuple[str, ...] = ("0",)
+    voter_sets: tuple[str, ...] = ("0",)
     agents: str = "012"
     """The voters that have an agent of this version."""
     has_threads: bool = False
@@ -120,30 +120,35 @@ class Rules:
         self._case = case
         self._bug = case.bug
         self._is_blind = case.bug in (Bug.ONE_ROUND_TRIP, Bug.IGNORES_REGISTER)
-        self._rolls = [[int(digit) for digit in roll] for roll in case.rolls]
-        self._ids = range(1 + max(map(max, self._rolls)))
+        self._voter_sets = [[int(digit) for digit in voter_set] for voter_set in case.voter_sets]
+        self._ids = range(1 + max(map(max, self._voter_sets)))
         self._agents = [who for who in self._ids if str(who) in case.agents]
 
     def start(self) -> World:
         case = self._case
         left = LEASE * case.is_cut_off
-        reals = [left * (who in self._rolls[0]) for who in self._ids]
+        reals = [left * (who in self._voter_sets[0]) for who in self._ids]
         voters = (Voter(whole=max(real, BOUND * case.is_steady), real=real) for real in reals)
         return World(tuple(voters), runs_for=left, rivals=case.rivals)
 
     def is_quorum(self, world: World, epoch: int, flag: str) -> bool:
-        rolls = self._rolls_in(epoch)
-        return all(2 * sum(getattr(world.voters[who], flag) for who in roll) > len(roll) for roll in rolls)
+        voter_sets = self._voter_sets_in(epoch)
+        return all(
+            2 * sum(getattr(world.voters[who], flag) for who in voter_set) > len(voter_set)
+            for voter_set in voter_sets
+        )
 
-    def _rolls_in(self, epoch: int) -> list[list[int]]:
-        return self._rolls[(epoch - 1) // 2 : epoch // 2 + 1]
+    def _voter_sets_in(self, epoch: int) -> list[list[int]]:
+        return self._voter_sets[(epoch - 1) // 2 : epoch // 2 + 1]
 
     def _voters_in(self, world: World, epoch: int) -> list[tuple[int, Voter]]:
-        return [(who, world.voters[who]) for who in sorted(set().union(*self._rolls_in(epoch)))]
+        return [(who, world.voters[who]) for who in sorted(set().union(*self._voter_sets_in(epoch)))]
 
     def _has_left(self, who: int, epoch: int) -> bool:
         """Then no answer of this voter counts any more, unless a bug lets it answer in another epoch."""
-        return self._bug is None and not any(who in roll for roll in self._rolls[(epoch - 1) // 2 :])
+        return self._bug is None and not any(
+            who in voter_set for voter_set in self._voter_sets[(epoch - 1) // 2 :]
+        )
 
     def steps(self, world: World) -> Steps:
         yield "a tick passes", self._tick(world)
@@ -311,7 +316,7 @@ class Rules:
 
     def _change(self, world: World) -> Steps:
         is_joint = world.epoch % 2 == 0
-        if not is_joint and world.epoch // 2 + 1 < len(self._rolls):
+        if not is_joint and world.epoch // 2 + 1 < len(self._voter_sets):
             yield "the joint record is chosen", self._next_epoch(world._replace(stray=0))
         for who, voter in enumerate(world.voters):
             if world.stray and voter.epoch == world.epoch // 2 * 2:
@@ -328,7 +333,7 @@ class Rules:
         if self.is_quorum(world, world.epoch - 1, "has_served_change"):
             yield "the list is complete", _for_all(world, has_served_change=False)._replace(is_listed=True)
             return
-        for who in self._rolls[world.epoch // 2 - 1]:
+        for who in self._voter_sets[world.epoch // 2 - 1]:
             voter = world.voters[who]
             if not voter.has_served_change and (voter.epoch == world.epoch or self._bug is Bug.LISTS_EARLY):
                 left = self._listed(voter)

@@ -16,7 +16,9 @@ from tests.model.search import Path, Result, Search, explore
 class BeatSpace:
     def __init__(self, case: Case) -> None:
         self._rules = Rules(case)
-        self._are_voters_alike = len(set(case.rolls)) == 1 and set(case.rolls[0]) <= set(case.agents)
+        self._are_voters_alike = len(set(case.voter_sets)) == 1 and set(case.voter_sets[0]) <= set(
+            case.agents
+        )
 
     def start(self) -> World:
         return self._rules.start()

@@ -10,7 +10,7 @@ from tests.model.beats.space import check
 
 
 def marked(cases):
-    return [pytest.param(it, id=it.name, marks=[pytest.mark.slow] * (len(it.rolls) > 1)) for it in cases]
+    return [pytest.param(it, id=it.name, marks=[pytest.mark.slow] * (len(it.voter_sets) > 1)) for it in cases]
 
 
 @pytest.mark.parametrize("case", marked(SMALL))

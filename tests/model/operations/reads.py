@@ -32,21 +32,21 @@ from tests.simulator.electorates import POLITY
 
 def check_reads(rules: Transitions, shown: Iterable[Register]) -> tuple[int, str]:
     """How many combinations of these registers were tried, and what is wrong with one of them, or ""."""
-    roll = rules.electorate.current
+    voter_set = rules.electorate.current
     registers = sorted(shown, key=repr)
     tried = 0
-    for many in range(roll.q, roll.n + 1):
+    for many in range(voter_set.q, voter_set.n + 1):
         for mixture in combinations_with_replacement(registers, many):
             tried += 1
             found = _settled(rules, mixture)
             if found is None:
                 continue
             accepted = sum(Chosen(r.accepted, r.tenure) == found for r in mixture)
-            is_shown = accepted >= (roll.f if found.ballot.is_fast else roll.q)
+            is_shown = accepted >= (voter_set.f if found.ballot.is_fast else voter_set.q)
             is_confirmed = any(Chosen(r.confirmed_ballot, r.confirmed) == found for r in mixture)
             if not (is_shown or is_confirmed):
                 return tried, f"{_describe(found, mixture)}: that need not be chosen"
-            if sum(r.accepted <= found.ballot for r in mixture) < roll.q:
+            if sum(r.accepted <= found.ballot for r in mixture) < voter_set.q:
                 return tried, f"{_describe(found, mixture)}: that may be outdated"
     return tried, ""
 

@@ -84,11 +84,11 @@ class Proposers:
         )
         self.voters = [voter_id(v) for kind in self.numbers for v in kind]
         self.first = founding_record(majority_of(*case.old))._replace(epoch=case.first_epoch)
-        joint = self.first.joint_with(majority_of(*case.new).roll)
+        joint = self.first.joint_with(majority_of(*case.new).voter_set)
         self.records = [self.first, joint, joint.completed()]
         for each in case.coordinators:
             if each.target:
-                other = self.first.joint_with(majority_of(*each.target).roll)
+                other = self.first.joint_with(majority_of(*each.target).voter_set)
                 self.records += [other, other.completed()]
 
     # What begins without an answer.
@@ -99,7 +99,7 @@ class Proposers:
         rng = self._randomness(proposer, record.epoch, 0)
         if isinstance(spec, Coordinator):
             wanted = self.case.new if spec.ahead else spec.target
-            target = majority_of(*wanted).roll if wanted else None
+            target = majority_of(*wanted).voter_set if wanted else None
             step = (raising if spec.raises else reconfiguration).start(
                 record,
                 target,

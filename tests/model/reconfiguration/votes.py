@@ -28,7 +28,7 @@ class Votes:
         self._voters, self._forgets = voters, forgets
         old = frozenset(i for i, kind in enumerate(kinds) if kind < 2)
         new = frozenset(i for i, kind in enumerate(kinds) if kind > 0)
-        self._rolls = dict(enumerate([(old,), (old, new), (new,)], start=first_epoch))
+        self._voter_sets = dict(enumerate([(old,), (old, new), (new,)], start=first_epoch))
         self.chosen: Interner[int] = Interner()
         """What is chosen, as a set of votes."""
         self._masks_of: dict[tuple[int, int, int], tuple[int, ...]] = {}
@@ -44,9 +44,10 @@ class Votes:
         known = self._enough.get(key)
         if known is None:
             it = self._voters.votes.items[vote]
-            rolls = self._rolls[it.epoch]
-            known = self._enough[key] = (len(rolls) == 1 or not it.ballot.is_fast) and all(
-                sum(voters >> i & 1 for i in roll) >= QUORUMS[len(roll)][it.ballot.kind] for roll in rolls
+            voter_sets = self._voter_sets[it.epoch]
+            known = self._enough[key] = (len(voter_sets) == 1 or not it.ballot.is_fast) and all(
+                sum(voters >> i & 1 for i in voter_set) >= QUORUMS[len(voter_set)][it.ballot.kind]
+                for voter_set in voter_sets
             )
         return known
 

@@ -159,7 +159,7 @@ class Reconfiguration(NamedTuple):
         silent = tuple(e.node for e in self.voters if e.voter not in self.answered)
         if self.phase is ReconfigurationPhase.YIELD:
             silent = ()
-        needed = max(roll.q for roll in self.electorate.rolls)
+        needed = max(voter_set.q for voter_set in self.electorate.voter_sets)
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
     def is_answered_by(self, reply: m.Reply) -> bool:
