@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination
-from polity_cli.client.local import enrolled_nodes, node_name
+from polity_cli.client.local import node_name, voter_nodes
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -376,7 +376,7 @@ class Agent:
         elif self._votes and self._exchange is not None:
             self._exchange.poll_soon()  # voters pass announcements on to the non-voters
         if joined and not self._votes and self._ledger is not None and self._node is not None:
-            voters = enrolled_nodes(self._ledger.path, self._node) or set()
+            voters = voter_nodes(self._ledger.path, self._node) or set()
             if not voters.isdisjoint(joined):
                 self._record_follower.fetch_soon()
 
@@ -535,7 +535,7 @@ class Agent:
             connect=partial(self._connect_exchange, node),
             publish=self._tag_keeper.publish,
             listen_on=(direct.host, direct.port),
-            enrolled=partial(enrolled_nodes, ledger_path(state_dir, namespace, node), node),
+            listed_voters=partial(voter_nodes, ledger_path(state_dir, namespace, node), node),
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=self._handle_announcement,
             lender=RunFileService(state_dir, namespace, node),

@@ -17,14 +17,19 @@ from polity_cli.transport.announcements import epoch_notice
 
 
 def roll_call(
-    session: Session, deadline: Deadline, *, enrolled: Collection[str] = (), awaited: Collection[str] = ()
+    session: Session,
+    deadline: Deadline,
+    *,
+    listed_voters: Collection[str] = (),
+    awaited: Collection[str] = (),
 ) -> dict[str, Page]:
     """Return the nodes that answer as voters, each with the first page of the record that it has entered.
 
-    Waits for the living nodes that have the voters' tag or are `enrolled`, and longer for the `awaited` ones.
+    Waits for the living nodes that have the voters' tag or are `listed_voters`, and longer for the `awaited`
+    ones.
     """
     alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
-    expected = {name for name, votes in alive.items() if votes or name in enrolled}
+    expected = {name for name, votes in alive.items() if votes or name in listed_voters}
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {
         node: page for node in sorted(awaited - expected) if (page := identify(session, node, deadline))
@@ -59,7 +64,7 @@ def newest_electorate(
 ) -> tuple[Electorate, dict[str, Page]]:
     """Return the newest record that any answering voter has, and the answers of a `roll_call`."""
     electorate = session.electorate(deadline=deadline)
-    pages = roll_call(session, deadline, enrolled={e.node for e in electorate.voters}, awaited=awaited)
+    pages = roll_call(session, deadline, listed_voters={e.node for e in electorate.voters}, awaited=awaited)
     if any(page.polity not in (NO_POLITY, electorate.polity) for page in pages.values()):
         raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
     session.records.adopt(electorate)

@@ -69,7 +69,7 @@ def stored_electorate(path: str, node: str) -> Electorate | None:
     return None
 
 
-def enrolled_nodes(path: str, node: str) -> set[str] | None:
+def voter_nodes(path: str, node: str) -> set[str] | None:
     """Return the voters' node names from the ledger at `path`, or None if they are unavailable."""
     record = stored_electorate(path, node)
     return None if record is None else {voter.node for voter in record.voters}

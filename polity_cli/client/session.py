@@ -198,8 +198,8 @@ class Session:
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         """Return whether the local agent is a voter. If so, queue queries are sent only to it."""
-        self._network.enrolled = {voter.node for voter in self.electorate(deadline=deadline).voters}
-        has_voter = self.has_agent and self.node in self._network.enrolled
+        self._network.listed_voters = {voter.node for voter in self.electorate(deadline=deadline).voters}
+        has_voter = self.has_agent and self.node in self._network.listed_voters
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
 

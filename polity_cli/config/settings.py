@@ -20,8 +20,8 @@ from polity_cli.config.http import HttpSettings, http_settings
 from polity_cli.config.notify import NotifySettings, notify_settings
 from polity_cli.config.paths import expanded
 from polity_cli.config.watch import WatchSettings, watch_settings
-from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.consensus.names import as_seen, composed
+from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
@@ -184,10 +184,10 @@ def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[st
             continue
         source = "POLITY_TEND" if override and key == "tend_every_s" else locate(path, f"voters.{key}")
         durations[key] = duration_setting(source, key, value)
-    strike_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
+    remove_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
     explicit = frozenset(table.keys() & {"leave_grace_s", "strike_failed_after_s"})
     return ReconcileSettings(
-        strike_failed_after_s=strike_after_s, max_voters=max_voters, explicit=explicit, **durations
+        strike_failed_after_s=remove_after_s, max_voters=max_voters, explicit=explicit, **durations
     )
 
 

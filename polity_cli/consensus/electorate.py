@@ -48,9 +48,9 @@ class VoterSet(NamedTuple):
         return fast_quorum(self.n, self.q)
 
     def node_of(self, voter: bytes) -> str | None:
-        for enrolled in self.voters:
-            if enrolled.voter == voter:
-                return enrolled.node
+        for listed in self.voters:
+            if listed.voter == voter:
+                return listed.node
         return None
 
     def count(self, ids: Collection[bytes]) -> int:

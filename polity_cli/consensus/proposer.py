@@ -115,8 +115,8 @@ def on_reply(
     if op.phase is OperationPhase.DONE:
         return Step(op)
     if isinstance(reply, State):
-        is_enrolled = op.electorate.node_of(reply.voter) == node
-        return on_state(op, reply, now_s, rng) if is_enrolled else Step(op)
+        is_listed = op.electorate.node_of(reply.voter) == node
+        return on_state(op, reply, now_s, rng) if is_listed else Step(op)
     request = None if op.phase is OperationPhase.YIELD else op.message
     return epochs.on_reply(
         op, node, reply, request, lambda op, newer: enter_epoch(op, newer, now_s, rng), rng, codec

@@ -135,7 +135,7 @@ def _dispatch(
         return next_record.on_page(change, reply, now_s, rng, codec)
     if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
-    is_enrolled = change.electorate.node_of(reply.voter) == node
+    is_listed = change.electorate.node_of(reply.voter) == node
     match reply:
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
@@ -143,25 +143,25 @@ def _dispatch(
             return (
                 finish(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
             )
-        case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_enrolled:
+        case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_listed:
             return offer_missing(change, reply, codec)
         case m.Refusal(reason=m.NO_RECORD) if change.phase is Phase.ACCEPT:
             return offer_missing(change, reply, codec)
-        case m.State() | m.RegisterList() if is_enrolled and change.phase is Phase.CARRY:
+        case m.State() | m.RegisterList() if is_listed and change.phase is Phase.CARRY:
             return _after_carry(carry_over.on_reply(change, reply, now_s, rng), now_s, rng, codec)
-        case m.State() if is_enrolled:
+        case m.State() if is_listed:
             return next_record.on_state(change, reply, now_s, rng, codec)
-        case m.Holding() if is_enrolled and change.phase is Phase.OFFER:
+        case m.Holding() if is_listed and change.phase is Phase.OFFER:
             return next_record.on_holding(change, reply, now_s, rng, codec)
         case m.Holding(complete=False) if change.phase is Phase.ENTER:
             return offer_pages(change, codec)
         case m.Holding() if change.phase is Phase.ENTER:
             return _count_if_entered(change, node, reply, now_s, rng, codec)
-        case m.RoleList() | m.BallotList() if is_enrolled and change.phase is Phase.LIST:
+        case m.RoleList() | m.BallotList() if is_listed and change.phase is Phase.LIST:
             return _on_list(change, reply, now_s, rng, codec)
-        case m.LeaseList() if is_enrolled and change.phase is Phase.SURVEY:
+        case m.LeaseList() if is_listed and change.phase is Phase.SURVEY:
             return _on_leases(change, reply, now_s, rng, codec)
-        case m.Lease() if is_enrolled and change.phase is Phase.LEASE:
+        case m.Lease() if is_listed and change.phase is Phase.LEASE:
             change = change.with_done(reply.voter)
             is_known = change.electorate.is_quorum(change.asking.done_by)
             return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)

@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import enrolled_nodes, known_roles, node_name, tenure_in
+from polity_cli.client.local import known_roles, node_name, tenure_in, voter_nodes
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
@@ -170,7 +170,7 @@ def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Find
         f"to make it a voter, start `polity agent --vote{namespace_words(settings.namespace)}`. If polity "
         "has set up this node's Serf, run `polity join ADDRESS --vote` instead"
     )
-    if node in (enrolled_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):
+    if node in (voter_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):
         advice += f". If it should no longer vote, run `polity voters remove {shell_word(node)}`"
         return Finding("tag", WARN, f"{node} is on the voter list, but does not have {tag}", advice)
     if not tagged:

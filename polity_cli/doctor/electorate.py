@@ -118,7 +118,7 @@ def check_electorate(
     elif node in spares:
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
     elif votes and node in present:
-        yield from _check_enrolment(electorate, node, present[node].voter, has_quorum, former)
+        yield from _check_is_listed(electorate, node, present[node].voter, has_quorum, former)
     silent = sorted(tagged - {*present, *rolled_back})
     if silent:
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
@@ -214,7 +214,7 @@ def _check_changed_nodes(
         yield Finding("new ledgers", WARN, text, advice)
 
 
-def _check_enrolment(
+def _check_is_listed(
     electorate: Electorate, node: str, voter: bytes, has_quorum: bool, former: Sequence[str]
 ) -> Iterator[Finding]:
     """Whether this node's voter is enrolled. `_check_copies` reports a voter enrolled with another node.
@@ -280,10 +280,10 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
 
 def _check_record(electorate: Electorate, node: str, present: Present) -> Finding:
     """Whether this node's voter has the same record of the electorate as the other enrolled voters."""
-    enrolled = {e.node for e in electorate.voters}.intersection(present)
+    listed = {e.node for e in electorate.voters}.intersection(present)
     mine = present[node]
-    newest = max(present[name].epoch for name in enrolled | {node})
-    records = {present[name].digest for name in enrolled if present[name].epoch == newest}
+    newest = max(present[name].epoch for name in listed | {node})
+    records = {present[name].digest for name in listed if present[name].epoch == newest}
     if mine.epoch < newest or not mine.polity:
         text = f"{node} has voter list version {mine.epoch}, but other nodes have version {newest}"
         return Finding(

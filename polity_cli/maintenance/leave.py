@@ -12,9 +12,9 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import FEWEST_VOTERS, Settings
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NotFounded, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER

@@ -91,10 +91,10 @@ class NodeChecks:
         """
         drained = drained_in(tenures)
         roll_call = voter_list(session, deadline=soon())
-        enrolled = [voter for voter in roll_call.voters if voter.enrolled]
-        if all(voter.node != self._node for voter in enrolled):
+        listed = [voter for voter in roll_call.voters if voter.enrolled]
+        if all(voter.node != self._node for voter in listed):
             return None
-        others = [voter for voter in enrolled if voter.node != self._node]
+        others = [voter for voter in listed if voter.node != self._node]
         present = [voter for voter in others if voter.counts and voter.node not in drained]
         if roll_call.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None

@@ -27,14 +27,14 @@ def summary(found: VoterList) -> dict[str, object]:
 def advice_on_voters(voter_list: VoterList) -> str:
     """What to do about voters that are silent, not enrolled or damaged, and about a change under way."""
     spare = voter_list.spare
-    enrolled = {row.node: row for row in voter_list.voters if row.enrolled}
-    node_of = {row.voter: row.node for row in enrolled.values()}
+    listed = {row.node: row for row in voter_list.voters if row.enrolled}
+    node_of = {row.voter: row.node for row in listed.values()}
     others = [row for row in voter_list.voters if not row.enrolled and not row.set_back]
     rolled_back = [row.node for row in voter_list.voters if row.set_back]
     copies = [row.node for row in others if row.voter in node_of]
-    replaced = [row.node for row in others if row.node in enrolled and row.voter not in node_of]
-    new = [row.node for row in others if row.node not in enrolled and row.voter not in node_of]
-    absent = [row for row in enrolled.values() if not row.answers]
+    replaced = [row.node for row in others if row.node in listed and row.voter not in node_of]
+    new = [row.node for row in others if row.node not in listed and row.voter not in node_of]
+    absent = [row for row in listed.values() if not row.answers]
     gone = [row.node for row in absent if row.status != MemberStatus.ALIVE]
     silent = [
         row.node

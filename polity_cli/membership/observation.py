@@ -15,8 +15,8 @@ from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Electorate, VoterSet
-from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.policy import Absence, VoterFacts, next_change, nodes_of
 from polity_cli.membership.voters import VoterList
@@ -81,8 +81,8 @@ def verified_change(
     facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
     checked: set[str] = set()
     while change := next_change(facts, settings):
-        added = {entry.node for entry in change.enrol} & facts.replaceable
-        unchecked = (added | change.strike) - checked
+        added = {entry.node for entry in change.add} & facts.replaceable
+        unchecked = (added | change.remove) - checked
         if not unchecked:
             break
         checked |= unchecked

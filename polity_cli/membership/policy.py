@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.config.settings import FEWEST_VOTERS, ReconcileSettings
 from polity_cli.consensus.electorate import Enrolled, VoterSet
-from polity_cli.consensus.enrolment import VoterChange, change_for
+from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.serf.member_status import MemberStatus
 
 REPLACE_AFTER_S = 10.0
@@ -74,7 +74,7 @@ def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange |
     expired = _expired_permanent(facts, settings)
 
     others = {node: voter for node, voter in available.items() if Enrolled(voter, node) not in spares}
-    voters = _with(facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).enrol)
+    voters = _with(facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).add)
     # A spare that is added anyway replaces a missing voter at once, so that the quorum does not grow.
     missing = [*gone, *_silent(facts, settings)] if voters.n < settings.max_voters else due
     voters, spares = _swap(voters, [*missing, *leaving, *expired], spares)

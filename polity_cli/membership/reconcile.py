@@ -22,8 +22,8 @@ from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import VoterChange, can_spare_any
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
+from polity_cli.consensus.voter_change import VoterChange, can_spare_any
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.change import error_of_change
@@ -142,8 +142,8 @@ def _plan(
     if change is not None:
         logger.debug(
             "voter list: planning to add %s and remove %s",
-            ", ".join(sorted(entry.node for entry in change.enrol)) or "no node",
-            ", ".join(sorted(change.strike)) or "no node",
+            ", ".join(sorted(entry.node for entry in change.add)) or "no node",
+            ", ".join(sorted(change.remove)) or "no node",
         )
     return change
 
@@ -170,7 +170,7 @@ def _carry_out(
 
 def _check_not_leaving(session: Session, change: VoterChange) -> None:
     """Abandon a slow change if a spare withdraws, because `polity leave` sees only proposed changes."""
-    added = {entry.node for entry in change.enrol}
+    added = {entry.node for entry in change.add}
     for node in session.members():
         if node.is_leaving and node.name in added:
             raise NoQuorum(f"{node.name} is leaving, so it was not added to the voter list")

@@ -78,14 +78,14 @@ class SerfView(NamedTuple):
         }
 
     @property
-    def enrolled(self) -> set[str]:
+    def listed_voters(self) -> set[str]:
         return {e.node for e in self.electorate.voters} if self.electorate else set()
 
     @property
     def voters(self) -> set[str]:
         """The nodes that are enrolled, or that are alive and may be enrolled soon."""
         tagged = {m.name for m in self.members if m.tags.get(self.namespace) == VOTER_TAG}
-        return self.enrolled | (tagged & self.alive.keys())
+        return self.listed_voters | (tagged & self.alive.keys())
 
     @property
     def has_quorum(self) -> bool:
@@ -162,7 +162,7 @@ class Rejoiner:
         self._book = updated(self._book, view)
         avoided = self._avoided(view)
         if view.is_caller:
-            for name in view.enrolled - self._book.keys() - avoided:
+            for name in view.listed_voters - self._book.keys() - avoided:
                 if address := self._ask_for_address(name, view) or self._snapshot.addresses.get(name):
                     self._book[name] = address
         if self._book != self._file.read():
@@ -179,7 +179,7 @@ class Rejoiner:
     def _avoided(self, view: SerfView) -> set[str]:
         """Return the replaceable voters that have left on purpose, unless the quorum needs them."""
         members = view.nodes
-        replaceable = self._memory.replaceable(members, view.enrolled) & view.enrolled
+        replaceable = self._memory.replaceable(members, view.listed_voters) & view.listed_voters
         departed = {
             node.name
             for node in self._memory.with_forgotten(members, replaceable)
@@ -195,7 +195,7 @@ class Rejoiner:
         kinds = [
             [address for name, address in self._book.items() if name not in alive and name not in avoided]
         ]
-        if not view.has_quorum and (kinds[0] or view.enrolled or len(alive) == 1):
+        if not view.has_quorum and (kinds[0] or view.listed_voters or len(alive) == 1):
             # A seed may be a host name, which follows a node to a new address.
             kinds += [
                 self._config.entries("retry_join"),
@@ -221,13 +221,13 @@ class Rejoiner:
         payload = ASKS_ADDRESS + name.encode(errors="surrogateescape")
         peers = peers_of(self._serf, self._namespace)
         others = view.alive.keys() - {self._node}
-        agents = sorted(others & peers.keys(), key=lambda node: node not in view.enrolled)[:_MOST_CALLS]
+        agents = sorted(others & peers.keys(), key=lambda node: node not in view.listed_voters)[:_MOST_CALLS]
         question = questions.question(DEPARTURES, {"payload": payload})
         direct = payloads(questions.ask(self._agent, lambda: peers, agents, question, Deadline(_ANSWER_S)))
         answers = set(direct.values())
 
         # A query starts unfiltered handlers, so it is only for voters with a hook or an older agent.
-        silent = (others & view.enrolled) - direct.keys()
+        silent = (others & view.listed_voters) - direct.keys()
         if answers <= {NO} and (silent or not direct):
             nodes = node_filter(silent, len(payload)) if direct else []
             query = query_name(self._namespace)

@@ -1,8 +1,8 @@
 """Lists the voters and their state, and changes the voter list.
 
-A `VoterChange` (`consensus/enrolment.py`) specifies which voters to add or remove, and a `VoterSetPlan` shows
-the effect. The change is decided by consensus (`consensus/reconfiguration.py`). If another node has a change
-in progress, that is completed first, and the requested change is then applied to the result.
+A `VoterChange` (`consensus/voter_change.py`) specifies which voters to add or remove, and a `VoterSetPlan`
+shows the effect. The change is decided by consensus (`consensus/reconfiguration.py`). If another node has a
+change in progress, that is completed first, and the requested change is then applied to the result.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -14,12 +14,12 @@ from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
-from polity_cli.consensus.enrolment import VoterChange, change_for
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.serf.member_status import MemberStatus
@@ -94,8 +94,8 @@ class VoterSetPlan(NamedTuple):
 
     electorate: Electorate
     target: VoterSet
-    enrols: tuple[str, ...]
-    strikes: tuple[str, ...]
+    additions: tuple[str, ...]
+    removals: tuple[str, ...]
     answer_before: int
     answer_after: int
 
@@ -170,7 +170,7 @@ def plan(change: VoterChange, found: VoterList) -> VoterSetPlan:
     electorate = found.electorate
     target = change.applied_to(electorate.goal)
     present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
-    present |= {entry.voter for entry in change.enrol if entry.node in found.spares}  # asked separately
+    present |= {entry.voter for entry in change.add if entry.node in found.spares}  # asked separately
     present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
     now = set(electorate.current.voters)
     return VoterSetPlan(
@@ -187,7 +187,7 @@ def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> V
     """The wish to enrol these nodes. Raises BadInput and Unfit unless each of them answers as a voter."""
     present = dict(found.present)
     members = {node.name: node for node in session.members()}
-    enrol = []
+    add = []
     for name in (known_as(node, members) for node in nodes):
         if name not in members:
             raise BadInput(
@@ -220,8 +220,8 @@ def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> V
                 "away (`polity doctor` there shows the path of this file), and start the program "
                 "again; the node then gets its own voter id",
             )
-        enrol.append(Enrolled(present[name], name))
-    return VoterChange(enrol=tuple(enrol))
+        add.append(Enrolled(present[name], name))
+    return VoterChange(add=tuple(add))
 
 
 def change_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> VoterChange:
@@ -230,12 +230,12 @@ def change_to_remove(nodes: Collection[str], found: VoterList, members: Collecti
     Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
     may have removed a member already.
     """
-    enrolled = sorted(e.node for e in found.electorate.voters)
-    names = frozenset(known_as(node, enrolled) for node in nodes)
+    listed = sorted(e.node for e in found.electorate.voters)
+    names = frozenset(known_as(node, listed) for node in nodes)
     for name in names:
-        if name not in enrolled and known_as(name, members) not in members:
-            raise BadInput(f"{name} is not on the voter list", hint=f"the voters are {', '.join(enrolled)}")
-    return VoterChange(strike=names)
+        if name not in listed and known_as(name, members) not in members:
+            raise BadInput(f"{name} is not on the voter list", hint=f"the voters are {', '.join(listed)}")
+    return VoterChange(remove=names)
 
 
 def change_to_replace(session: Session, old: str, new: str, found: VoterList) -> VoterChange:
@@ -251,7 +251,7 @@ def change_to_replace(session: Session, old: str, new: str, found: VoterList) ->
     change = change_to_add(session, [new], found)
     may_be_repeated = any(e.node == new for e in found.electorate.goal.voters)
     removal = change_to_remove([old], found, members if may_be_repeated else ())
-    return change._replace(strike=removal.strike - {new})
+    return change._replace(remove=removal.remove - {new})
 
 
 def change_to_sync(
@@ -274,7 +274,7 @@ def change_to_sync(
             break
         with suppress(Unfit):
             asked = voter_list(session, deadline=deadline, awaited=[spare])
-            answering[spare] = change_to_add(session, [spare], asked).enrol[0].voter
+            answering[spare] = change_to_add(session, [spare], asked).add[0].voter
     return change_for(mine.goal, answering=answering, gone=frozenset(gone))
 
 

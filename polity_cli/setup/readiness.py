@@ -9,7 +9,7 @@ from polity_cli.client.client import open_session
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.finding import FAIL, OK
 from polity_cli.doctor.node import check_voter
@@ -143,8 +143,8 @@ class NodeReadiness:
             else:
                 return BootstrapProgress(None, tagged, expected)
         found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
-        is_enrolled = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
-        if self._node.votes and not is_enrolled and found.population < MOST_VOTERS:
+        is_listed = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
+        if self._node.votes and not is_listed and found.population < MOST_VOTERS:
             if not any(row.node == session.node and (row.answers or row.set_back) for row in found.voters):
                 # Nodes that are set up at once keep each other's hooks busy.
                 raise NoQuorum("this node's voter has not answered in time", hint="run this command again")

@@ -28,7 +28,7 @@ class VoterCensus(NamedTuple):
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
         return self.electorate.is_quorum(
-            [enrolled.voter for enrolled in self.electorate.voters if enrolled.node in nodes]
+            [listed.voter for listed in self.electorate.voters if listed.node in nodes]
         )
 
 

@@ -282,11 +282,11 @@ class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
     `wait_limit_s` is how long the agent may be silent, unless this process asks as a holder.
-    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues. `enrolled`
-    are the nodes of the electorate if known: a question about a queue then needs no list of Serf's members.
-    `choose_nodes` selects the recipients of a message among Serf's members. If it returns none, the agent
-    chooses them. `known_voters` returns the nodes that the operation needs even if they lack the voter tag.
-    `is_quorum` returns whether some nodes are a quorum, or None if the voter list is unknown.
+    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues.
+    `listed_voters` are the nodes of the electorate if known: a question about a queue then needs no list of
+    Serf's members. `choose_nodes` selects the recipients of a message among Serf's members. If it returns
+    none, the agent chooses them. `known_voters` returns the nodes that the operation needs even if they lack
+    the voter tag. `is_quorum` returns whether some nodes are a quorum, or None if the voter list is unknown.
     """
 
     def __init__(
@@ -298,7 +298,7 @@ class DirectNetwork:
         wait_limit_s: float = QUERY_AFTER_S,
     ) -> None:
         self.own_voter = ""
-        self.enrolled: set[str] = set()
+        self.listed_voters: set[str] = set()
         self.choose_nodes: Callable[[Collection[Node]], set[str]] = lambda members: set()
         self.known_voters: Callable[[], set[str]] = set
         self.is_quorum: Callable[[Collection[str]], bool | None] = lambda nodes: None
@@ -409,8 +409,8 @@ class DirectNetwork:
     def _addressees(self, message: Query, nodes: list[str]) -> set[str]:
         if nodes:
             return set(nodes)
-        if isinstance(message, QueueQuery) and self.enrolled:
-            return self.enrolled
+        if isinstance(message, QueueQuery) and self.listed_voters:
+            return self.listed_voters
         if not self.last_members:
             self.members()
         return self._voters()

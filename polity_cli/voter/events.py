@@ -84,7 +84,7 @@ class Voter:
         """Whether this node is enrolled or has the voters' tag."""
         # An answer too many does no harm, and `answer` and `respond` report these errors.
         with suppress(LedgerError, codec.Garbled, SerfError):
-            return non_voter.is_enrolled(self._ledger) or has_tag()
+            return non_voter.is_listed(self._ledger) or has_tag()
         return True
 
     def age_leases(self) -> None:

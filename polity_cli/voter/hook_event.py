@@ -81,7 +81,7 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
     message, serial_entries = codec.decode_with_serials(_read_stdin(2 * codec.QUERY_BYTES))
     ledger = Ledger.open(ledger_path(state_dir, namespace, node), node)
     Identity(state_dir, namespace, node).follow()
-    votes = os.environ.get(_tag_variable(namespace)) == "voter" or non_voter.is_enrolled(ledger)
+    votes = os.environ.get(_tag_variable(namespace)) == "voter" or non_voter.is_listed(ledger)
     respond = handler.respond if votes else non_voter.respond
     reply = respond(ledger, message, serial_entries)
     ledger.age_leases()

@@ -12,7 +12,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
 
 
-def is_enrolled(ledger: Ledger) -> bool:
+def is_listed(ledger: Ledger) -> bool:
     """Whether the record that the ledger has entered lists the ledger's voter."""
     me = ledger.me()
     data = ledger.record(me.digest) if me.polity != m.NO_POLITY else None
@@ -29,7 +29,7 @@ def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes 
     match message:
         case m.Offer(chosen=True) | m.Delta(chosen=True):
             reply = handler.respond(ledger, message, serial_entries)
-            return reply if is_enrolled(ledger) else None
+            return reply if is_listed(ledger) else None
         case m.Offer() | m.Delta() | m.Fetch() | m.AskQueue() | m.AskExcerpt():
             return None
         case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names

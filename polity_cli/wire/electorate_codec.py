@@ -50,22 +50,22 @@ def decode_record(data: bytes) -> Electorate:
 
 def _voter_set(value: object) -> VoterSet:
     voters, millionths, min_votes = array(value, 3)
-    enrolled = []
+    listed = []
     for entry in array(voters):
         voter, node = array(entry, 2)
-        enrolled.append(Enrolled(sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES)))
+        listed.append(Enrolled(sized(voter, ID_BYTES), text(node, 1, MAX_NODE_BYTES)))
     if (
-        not enrolled
-        or len(enrolled) > MAX_VOTERS
-        or sorted({e.voter for e in enrolled}) != [e.voter for e in enrolled]
+        not listed
+        or len(listed) > MAX_VOTERS
+        or sorted({e.voter for e in listed}) != [e.voter for e in listed]
     ):
         raise Garbled("a voter list must contain 1 to 255 distinct voters, in sorted order")
     rule = QuorumRule(whole(millionths, 1_000_000), whole(min_votes, 255))
     try:
-        classic_quorum(len(enrolled), rule)
+        classic_quorum(len(listed), rule)
     except BadInput as error:
         raise Garbled(f"a voter list has an unsafe quorum rule: {error}") from None
-    return VoterSet(tuple(enrolled), rule)
+    return VoterSet(tuple(listed), rule)
 
 
 def digest(record: bytes) -> bytes:

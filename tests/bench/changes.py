@@ -22,10 +22,10 @@ from polity_cli.config.serf_handler import hook_path
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
@@ -79,7 +79,7 @@ def costs(roles, voters):
         list_s, (listed, _) = timed(list_holders, operations, record, deadline=Deadline(600, cluster.clock))
         assert len(listed) == roles
         cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
-        target = VoterChange(enrol=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
+        target = VoterChange(add=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
         change_s, changed = timed(
             change_electorate,
             operations,

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from polity_cli.client.local import enrolled_nodes
+from polity_cli.client.local import voter_nodes
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.devcluster.children import Children, alive
 from polity_cli.errors import SerfError
@@ -61,7 +61,7 @@ class Fleet:
             new.append(self.cluster.add_node(voters="non-voter"))
         for node in new:
             path = ledger_path(str(node.state_dir), "polity", node.name)
-            wait(lambda at=(path, node.name): enrolled_nodes(*at), f"{node.name} to learn who votes")
+            wait(lambda at=(path, node.name): voter_nodes(*at), f"{node.name} to learn who votes")
         self.sync_members()
 
     def sync_members(self):

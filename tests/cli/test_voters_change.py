@@ -21,7 +21,7 @@ from tests.support.clusters import ClusterFactory
 from tests.support.commands import answer_of, polity
 
 
-def enrolled(node: DevNode) -> dict[str, str]:
+def listed_voters(node: DevNode) -> dict[str, str]:
     answer = ask(node, "voters")
     assert answer.code == OK, answer
     assert answer.data["is_changing"] is False, answer
@@ -37,11 +37,11 @@ def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFa
     planned = ok(ask(n4, "voters", "add", "n4", "n5", "--dry-run")).data
     assert (planned["outcome"], planned["epoch"], planned["enrols"]) == ("planned", 1, ["n4", "n5"])
     assert (planned["before"]["quorum"], planned["after"]["population"]) == (3, 5)
-    assert set(enrolled(n1)) == {"n1", "n2", "n3"}, "a dry run changes nothing"
+    assert set(listed_voters(n1)) == {"n1", "n2", "n3"}, "a dry run changes nothing"
 
     changed = ok(ask(n4, "voters", "add", "n4", "n5")).data
     assert (changed["outcome"], changed["epoch"], changed["carried"]) == ("changed", 3, ["leader"])
-    assert set(enrolled(n2)) == {"n1", "n2", "n3", "n4", "n5"}
+    assert set(listed_voters(n2)) == {"n1", "n2", "n3", "n4", "n5"}
     n1.kill()
     n2.kill()
     lost = ask(n5, "elect", "leader")
@@ -58,7 +58,7 @@ def test_concurrent_changes_enrol_both_nodes(cluster: ClusterFactory) -> None:
     answers = [*ask_all(nodes.nodes[:1], "voters", "add", "n4", "--timeout", "30")]
     answers += ask_all(nodes.nodes[1:4], "voters", "sync", "--timeout", "60")
     assert all(answer.code == OK for answer in answers), describe(answers)
-    assert set(enrolled(nodes.nodes[4])) == {"n1", "n2", "n3", "n4", "n5"}
+    assert set(listed_voters(nodes.nodes[4])) == {"n1", "n2", "n3", "n4", "n5"}
 
 
 @pytest.mark.alone
@@ -67,7 +67,7 @@ def test_sync_replaces_a_voter_that_lost_its_ledger(cluster: ClusterFactory) -> 
     nodes = cluster(3, voters="hook")
     ok(ask(nodes.nodes[0], "found", "--min-votes", "2"))
     n1, n2, n3 = nodes.nodes
-    before = enrolled(n1)
+    before = listed_voters(n1)
     ok(ask(n3, "elect", "leader"))
     n3.kill()
     for file in ledger_files(n3):
@@ -80,7 +80,7 @@ def test_sync_replaces_a_voter_that_lost_its_ledger(cluster: ClusterFactory) -> 
     assert "the ledger has been replaced" in answer.data["hint"]
     changed = ok(ask(n2, "voters", "sync")).data
     assert (changed["enrols"], changed["strikes"]) == (["n3"], ["n3"])
-    after = enrolled(n1)
+    after = listed_voters(n1)
     assert after["n3"] != before["n3"]
     assert {name: after[name] for name in ("n1", "n2")} == {name: before[name] for name in ("n1", "n2")}
     assert ask(n1, "elect", "leader").data["holder"] == "n3", "the node keeps its role"
@@ -100,9 +100,9 @@ def test_sync_removes_nodes_that_left_and_keeps_failed_ones(cluster: ClusterFact
     wait_for(lambda: (status()["n4"], status()["n5"]) == ("left", "failed"), 30, "Serf to notice")
     changed = ok(ask(n2, "voters", "sync")).data
     assert (changed["enrols"], changed["strikes"]) == ([], ["n4"])
-    assert set(enrolled(n1)) == {"n1", "n2", "n3", "n5"}
+    assert set(listed_voters(n1)) == {"n1", "n2", "n3", "n5"}
     ok(ask(n1, "voters", "remove", "n5"))
-    assert set(enrolled(n2)) == {"n1", "n2", "n3"}
+    assert set(listed_voters(n2)) == {"n1", "n2", "n3"}
 
 
 @pytest.mark.release
@@ -120,7 +120,7 @@ def test_a_change_that_would_lose_the_quorum_is_refused(cluster: ClusterFactory)
     assert ask(n1, "voters", "add", "n9").code == 2
     unsafe = ask(n1, "voters", "remove", "n1", "n2")
     assert unsafe.code == 2, unsafe
-    assert set(enrolled(n2)) == {"n1", "n2", "n3"}
+    assert set(listed_voters(n2)) == {"n1", "n2", "n3"}
     ok(ask(n1, "voters", "remove", "n3"))
     assert ok(ask(n1, "voters", "rule", "--min-votes", "1")).data["after"]["quorum"] == 2
     assert ok(ask(n2, "elect", "leader")).data["votes"]["population"] == 2

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.local import enrolled_nodes, known_history, known_tenure, node_name, open_ledger
+from polity_cli.client.local import known_history, known_tenure, node_name, open_ledger, voter_nodes
 from polity_cli.errors import SerfProtocolError, Unfit
 from tests.simulator.calls import elect
 from tests.simulator.cluster import founded
@@ -36,4 +36,4 @@ def test_a_fast_vote_names_no_holder_until_it_is_announced():
 
 def test_the_enrolled_nodes_are_known_only_to_a_node_that_has_entered_a_record(simulated):
     simulated(3, 4)
-    assert [enrolled_nodes("", node) for node in ("n1", "n4")] == [{"n1", "n2", "n3"}, None]
+    assert [voter_nodes("", node) for node in ("n1", "n4")] == [{"n1", "n2", "n3"}, None]

@@ -11,9 +11,9 @@ from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
@@ -305,7 +305,7 @@ def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgott
     cluster.kill("n1")
     run(Purpose.RECALL, *forgotten)
     run(Purpose.FORGET, *forgotten)
-    fewer = VoterChange(strike=frozenset({"n5"})).applied_to(record.current)
+    fewer = VoterChange(remove=frozenset({"n5"})).applied_to(record.current)
     record = alter_raising(cluster, record, fewer, node="n2").electorate
     cluster.heal()
     cluster.enter(record, "n1")

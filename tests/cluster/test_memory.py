@@ -96,8 +96,8 @@ def test_a_node_that_lost_its_ledger_returns_as_a_new_voter_without_a_vote(
     now = ids(nodes)
     for name in ("n4", "n5"):
         assert now[name] == (before[name][0], True, False)
-        voter, enrolled, answers = now[f"{name} (new)"]
-        assert (enrolled, answers) == (False, True)
+        voter, listed, answers = now[f"{name} (new)"]
+        assert (listed, answers) == (False, True)
         assert voter != before[name][0]
 
     # The three voters with a ledger are a quorum; the new voters do not count.

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.client.local import enrolled_nodes
+from polity_cli.client.local import voter_nodes
 from polity_cli.consensus import messages as m
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Response
@@ -20,7 +20,7 @@ VOTERS = {"n1", "n2", "n3"}
 
 
 def known_voters(node):
-    return enrolled_nodes(ledger_path(str(node.state_dir), "polity", node.name), node.name)
+    return voter_nodes(ledger_path(str(node.state_dir), "polity", node.name), node.name)
 
 
 def with_non_voters(cluster, count):

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from polity_cli.client.local import enrolled_nodes
+from polity_cli.client.local import voter_nodes
 from polity_cli.devcluster import wait_for
 from polity_cli.voter.ledger import ledger_path
 
@@ -272,7 +272,7 @@ def test_non_voters_learn_of_decisions_and_voter_lists_without_serf(cluster):
         assert "second" in watcher.stdout.readline()
     succeed(nodes["n1"], "voters", "add", sender.name)
     path = ledger_path(str(listener.state_dir), "polity", listener.name)
-    wait_for(lambda: sender.name in enrolled_nodes(path, listener.name), 60, "the new voter list")
+    wait_for(lambda: sender.name in voter_nodes(path, listener.name), 60, "the new voter list")
     for node in nodes.nodes:
         assert ": polity" not in node.serf_log.read_text()
 

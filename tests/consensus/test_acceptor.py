@@ -310,8 +310,8 @@ def test_a_member_of_a_polity_takes_no_part_in_another_founding() -> None:
 
 
 def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electorate:
-    enrolled = tuple(Enrolled(voter.encode(), voter) for voter in voters)
-    return Electorate(polity, epoch, (VoterSet(enrolled, SimpleMajority),))
+    listed = tuple(Enrolled(voter.encode(), voter) for voter in voters)
+    return Electorate(polity, epoch, (VoterSet(listed, SimpleMajority),))
 
 
 def test_a_voter_enters_a_founded_record_unless_it_accepted_one_that_does_not_list_it() -> None:

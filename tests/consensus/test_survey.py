@@ -14,12 +14,12 @@ POLITY = b"polity-1"
 MAJORITY = QuorumPercentage(0.5, 1)
 
 
-def enrolled(*numbers):
+def listed_voters(*numbers):
     return tuple(Enrolled(voter_id(number), f"n{number}") for number in numbers)
 
 
-RECORD = first_record(POLITY, enrolled(1, 2, 3), MAJORITY)
-JOINT = RECORD.joint_with(VoterSet(enrolled(1, 2, 3, 4, 5), MAJORITY))
+RECORD = first_record(POLITY, listed_voters(1, 2, 3), MAJORITY)
+JOINT = RECORD.joint_with(VoterSet(listed_voters(1, 2, 3, 4, 5), MAJORITY))
 EVERYBODY = frozenset(voter_id(number) for number in range(1, 6))
 
 

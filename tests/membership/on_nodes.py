@@ -11,7 +11,7 @@ from tests.cluster.commands import OK, ask, ledger_of
 TIMEOUT_S = 60
 
 
-def enrolled(node: DevNode) -> dict[str, str]:
+def listed_voters(node: DevNode) -> dict[str, str]:
     answer = ask(node, "voters")
     assert answer.code == OK, answer
     return {row["node"]: row["voter"] for row in answer.data["voters"] if row["enrolled"]}

@@ -20,7 +20,7 @@ from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES
 from tests.cluster.commands import OK, ask, founded
-from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
+from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY
 from tests.support.clusters import ClusterFactory
@@ -75,8 +75,8 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     n4.kill()
     n5.leave()
     wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), TIMEOUT_S, "Serf to forget n4 and n5")
-    wait_for(lambda: "n5" not in enrolled(n1), TIMEOUT_S, "n5 to be removed")
-    assert set(enrolled(n1)) == {"n1", "n2", "n3", "n4", "n6"}
+    wait_for(lambda: "n5" not in listed_voters(n1), TIMEOUT_S, "n5 to be removed")
+    assert set(listed_voters(n1)) == {"n1", "n2", "n3", "n4", "n6"}
 
 
 @pytest.mark.release
@@ -134,7 +134,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         return identity(n1).epoch >= 3  # after the founding and the joint epoch
 
     wait_for(is_removed, 2 * TIMEOUT_S, "n5 to be removed", seen=log.read_text)
-    assert enrolled(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
+    assert listed_voters(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
 
 
 @pytest.mark.release
@@ -155,5 +155,5 @@ def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, t
     nodes.wait_converged()
     assert "n4" not in n1.members()
     n5.leave()  # its time is over later than that of n4 would be
-    wait_for(lambda: "n5" not in enrolled(n2), TIMEOUT_S, "n5 to be removed")
-    assert enrolled(n2).keys() == {"n1", "n2", "n3", "n4", "n6"}
+    wait_for(lambda: "n5" not in listed_voters(n2), TIMEOUT_S, "n5 to be removed")
+    assert listed_voters(n2).keys() == {"n1", "n2", "n3", "n4", "n6"}

@@ -11,7 +11,7 @@ import pytest
 from polity_cli.client.client import open_session
 from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.enrolment import MOST_VOTERS
+from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.devcluster import wait_for
 from polity_cli.membership.absences import Absences
 from polity_cli.membership.observation import assumed_facts
@@ -19,7 +19,7 @@ from polity_cli.membership.policy import Absence, next_change
 from polity_cli.membership.reconcile import is_due, reconcile
 from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
-from tests.membership.on_nodes import TIMEOUT_S, enrolled, identity
+from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import MAJORITY, POLITY, voter_id
 from tests.support.clusters import ClusterFactory, wait_until_voting
@@ -44,7 +44,7 @@ def over(absences, limits, now_s):
     """Return the absent voters that are removed when enough new nodes are available."""
     members = [Node(f"n{n}", "alive", True) for n in (1, 4, 5)]
     facts = assumed_facts(voter_set(1, 2, 3), members, {})._replace(absent=absences.at(now_s))
-    return next_change(facts, limits).strike
+    return next_change(facts, limits).remove
 
 
 def test_nothing_is_due_if_the_electorate_matches() -> None:
@@ -126,13 +126,15 @@ def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: C
     nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
     n1 = nodes.nodes[0]
     n4 = nodes.add_node()
-    wait_for(lambda: set(enrolled(n1)) == {"n1", "n2", "n3", "n4"}, TIMEOUT_S, "n4 to be enrolled")
-    before = enrolled(n1)
+    wait_for(lambda: set(listed_voters(n1)) == {"n1", "n2", "n3", "n4"}, TIMEOUT_S, "n4 to be enrolled")
+    before = listed_voters(n1)
     n4.kill()
     for file in ledger_files(n4):
         file.unlink()
     n4.start()
-    wait_for(lambda: enrolled(n1)["n4"] != before["n4"], TIMEOUT_S, "n4 to be enrolled with its new ledger")
+    wait_for(
+        lambda: listed_voters(n1)["n4"] != before["n4"], TIMEOUT_S, "n4 to be enrolled with its new ledger"
+    )
     assert ask(n4, "elect", "leader").code == OK
 
 
@@ -156,7 +158,7 @@ def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, t
     nodes.wait_converged()
     n3.leave()
     nodes.add_node()
-    wait_for(lambda: enrolled(n1).keys() == {"n1", "n2", "n4"}, TIMEOUT_S, "n4 to replace n3")
+    wait_for(lambda: listed_voters(n1).keys() == {"n1", "n2", "n4"}, TIMEOUT_S, "n4 to replace n3")
 
 
 @pytest.mark.release
@@ -189,7 +191,7 @@ def test_a_check_enrols_no_drained_node_and_gives_up_without_a_quorum(cluster):
 def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
     n1, *_, n4 = nodes.nodes
-    before = enrolled(n1)
+    before = listed_voters(n1)
     n4.leave()
     wait_for(
         lambda: ask(n1, "voters").data["voters"][3]["status"] == "left", TIMEOUT_S, "Serf to show n4 as left"
@@ -197,7 +199,7 @@ def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactor
     n4.start()
     nodes.wait_converged()
     assert ask(n1, "elect", "leader").code == OK
-    assert (enrolled(n1), ask(n1, "voters").data["epoch"]) == (before, 1)
+    assert (listed_voters(n1), ask(n1, "voters").data["epoch"]) == (before, 1)
 
 
 @pytest.mark.release
@@ -223,7 +225,7 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
 
     def is_in_line() -> bool:
         time.sleep(8)  # each question starts up to four hooks on every node
-        now = enrolled(n1)
+        now = listed_voters(n1)
         return now.keys() == {"n1", "n2", "n3", "n4", "n6"} and now["n4"] != before
 
     wait_for(is_in_line, 2 * TIMEOUT_S, "n4 to be enrolled anew, and n5 to be removed")

@@ -9,8 +9,8 @@ import pytest
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.enrolment import VoterChange
 from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, Unfit
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
@@ -70,7 +70,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
-    voter_change = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),))
+    voter_change = VoterChange(add=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the voter list was changed"):
         voters.carry_out(it, voter_change, found, deadline=Deadline(8))
 
@@ -81,7 +81,7 @@ def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
     found = voters.voter_list(it, deadline=Deadline(5))
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
-        voters.carry_out(it, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
+        voters.carry_out(it, VoterChange(add=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
     assert "the request is not pending" in caught.value.hint
 
 
@@ -98,7 +98,7 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
         voters.carry_out(late, voters.change_to_add(late, ["n4"], found), found, deadline=Deadline(3))
     cluster.down.clear()
     changed = voters.carry_out(
-        late, VoterChange(enrol=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
+        late, VoterChange(add=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
     )
     assert (changed.electorate.epoch, changed.electorate.current) == (5, voter_set(1, 2, 3, 4))
     entered = cluster.ledger("n4")

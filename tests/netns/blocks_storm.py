@@ -85,7 +85,7 @@ class BlocksStorm:
         for name in _WORKERS:
             self._wait_for_step(f"{name} to work", since_s, lambda step, name=name: step.worker == name)
 
-    def strike(self, fault):
+    def inject(self, fault):
         """Apply a fault to the block that works, until another block works."""
         with self._told("stay"):
             since_s = boottime_s() + 0.2  # a block may be leaving

@@ -11,7 +11,7 @@ from tests.netns.blocks_storm import FAULTS, Overlap, Step, blocks_storm, judge
 def test_no_two_blocks_work_at_once_during_faults(networks, tmp_path):
     with blocks_storm(tmp_path) as storm:
         for fault in random.Random(1).sample(FAULTS, len(FAULTS)):
-            storm.strike(fault)
+            storm.inject(fault)
         storm.wait_for_all()
     assert judge(storm.steps()) <= 2, "only the paused block and the one that ignores its loss may overrun"
 

@@ -67,7 +67,7 @@ def test_elections_continue_while_all_voters_are_replaced(young_field: RecordedC
         change(it, "n6", "remove", "n4")
     assert voters(it, "n1") == {"n5", "n6", "n7"}
 
-    same = {(one.data["epoch"], *sorted(enrolled(one))) for one in agreed(it)}
+    same = {(one.data["epoch"], *sorted(listed_voters(one))) for one in agreed(it)}
     assert len(same) == 1
     for role in roles(it):
         holder, term = it.agree(role, nodes=cluster.running)
@@ -159,7 +159,7 @@ def all_at_once(it: RecordedCluster, *orders: tuple[str, ...]) -> None:
     both(*(partial(change, it, *order) for order in orders))
 
 
-def enrolled(answer: Answer) -> set[str]:
+def listed_voters(answer: Answer) -> set[str]:
     return {row["node"] for row in answer.data["voters"] if row["enrolled"]}
 
 
@@ -172,7 +172,7 @@ def voters(it: RecordedCluster, node: str, *, changing: bool = False) -> set[str
         return answer[-1].data.get("is_changing") is changing
 
     wait_for(settled, LIMIT_S, "the electorate to be shown", seen=lambda: describe(answer[-1:]))
-    return enrolled(answer[-1])
+    return listed_voters(answer[-1])
 
 
 def agreed(it: RecordedCluster) -> list[Answer]:

@@ -93,7 +93,7 @@ def test_a_record_outlasts_all_its_voters(simulated):
     run(cluster, SERVICE)
     session = cluster.session("n1")
     found = voters.voter_list(session, deadline=Deadline(10))
-    voter_change = voters.change_to_add(session, ["n2"], found)._replace(strike=frozenset({"n1"}))
+    voter_change = voters.change_to_add(session, ["n2"], found)._replace(remove=frozenset({"n1"}))
     voters.carry_out(session, voter_change, found, deadline=Deadline(30))
     cluster.kill("n1")
     assert recorded(cluster) == RoleUse(Kind.SERVICE)

@@ -209,7 +209,7 @@ class RandomScript(Script):
         return max(records, key=lambda record: record.epoch)
 
     def _voters(self) -> list[int]:
-        return [int(enrolled.node[1:]) for enrolled in self._newest().voters]
+        return [int(listed.node[1:]) for listed in self._newest().voters]
 
     def _quorum(self, op=None) -> list[int]:
         """As few nodes as make a quorum of each set of voters that matters now."""

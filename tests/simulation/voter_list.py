@@ -16,8 +16,8 @@ from itertools import combinations
 
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Enrolled, first_record
-from polity_cli.consensus.enrolment import change_for
 from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.voter_change import change_for
 from polity_cli.membership import policy, readiness
 from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, nodes_of
 

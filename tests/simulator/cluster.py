@@ -86,8 +86,8 @@ class Cluster(SimNet):
 
     def record_of(self, nodes=(), polity=POLITY, rule=SimpleMajority):
         """The first record of a polity with these nodes, or with all."""
-        enrolled = [Enrolled(self.ledger(node).me().voter, node) for node in nodes or self.voters()]
-        return first_record(polity, enrolled, rule)
+        listed = [Enrolled(self.ledger(node).me().voter, node) for node in nodes or self.voters()]
+        return first_record(polity, listed, rule)
 
     def enter(self, record, *nodes):
         """Make these voters enter a record, or all. Returns the record."""

@@ -57,8 +57,8 @@ class Voters(NamedTuple):
 
     @property
     def voter_set(self) -> VoterSet:
-        enrolled = (Enrolled(voter_id(i), f"n{node_of(i)}") for i in self.numbers)
-        return VoterSet(tuple(sorted(enrolled)), self.rule)
+        listed = (Enrolled(voter_id(i), f"n{node_of(i)}") for i in self.numbers)
+        return VoterSet(tuple(sorted(listed)), self.rule)
 
 
 def majority_of(*numbers: int) -> Voters:

@@ -83,7 +83,7 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), len
             connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
             publish=partial(serf.publish, node),
-            enrolled=tuple,
+            listed_voters=tuple,
             find_bound=lambda port: serf.bound,
             lender=lender,
         )

@@ -10,7 +10,7 @@ from polity_cli.cli.common.electorate_text import counted, size_of
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate, VoterSet
-from polity_cli.consensus.enrolment import VoterChange
+from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import nodes_that_left
 from polity_cli.membership.voters import VoterList, VoterSetPlan
@@ -161,7 +161,7 @@ def _change(
     electorate = changed.electorate
     carried = changed.carried
     outcome = "unchanged" if electorate == status.electorate else "changed"
-    removed = set(plan.strikes) - {voter.node for voter in electorate.voters}
+    removed = set(plan.removals) - {voter.node for voter in electorate.voters}
     still_tagged = [node.name for node in session.members() if node.is_live_voter and node.name in removed]
     note = ""
     if still_tagged:
@@ -196,8 +196,8 @@ def _data(
         "epoch": electorate.epoch,
         "before": size(plan.electorate.current, plan.answer_before),
         "after": size(plan.target, plan.answer_after),
-        "enrols": list(plan.enrols),
-        "strikes": list(plan.strikes),
+        "enrols": list(plan.additions),
+        "strikes": list(plan.removals),
         "carried": list(carried),
         "rule": str(plan.target.rule),
         "seconds": seconds,
@@ -208,7 +208,7 @@ def _describe_plan(plan: VoterSetPlan) -> str:
     lines = [
         f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
         f"then: {size_of(plan.target, plan.answer_after)}",
-        f"adds {', '.join(plan.enrols) or 'no node'}, removes {', '.join(plan.strikes) or 'no node'}",
+        f"adds {', '.join(plan.additions) or 'no node'}, removes {', '.join(plan.removals) or 'no node'}",
     ]
     if plan.is_empty:
         lines.append("nothing to do")

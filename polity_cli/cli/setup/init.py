@@ -9,8 +9,8 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, from_home
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.client.setup_hints import JOIN_HINT
-from polity_cli.consensus.enrolment import MOST_VOTERS
 from polity_cli.consensus.shell import shell_line
+from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.setup import first_run
 from polity_cli.setup.admission import current_keys

@@ -229,8 +229,8 @@ def _advice(machine: LocalMachine, node: NodeSetup, standing: BootstrapProgress)
     if (found := standing.found) is None:
         return
     electorate = found.electorate
-    is_enrolled = any(voter.node == node.name for voter in electorate.voters)
-    if is_enrolled and not node.votes:
+    is_listed = any(voter.node == node.name for voter in electorate.voters)
+    if is_listed and not node.votes:
         yield (
             "This node is still on the voter list. To remove it, run `polity voters remove "
             f"{shell_word(node.name)}`"

@@ -55,7 +55,7 @@ class Directory:
         connect: Callable[[], SerfClient],
         namespace: str,
         node: str,
-        enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        listed_voters: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
     ) -> None:
         self._find_bound = find_bound
@@ -64,7 +64,7 @@ class Directory:
         self._namespace = namespace
         self._node = node
         self._serf: SerfClient | None = None
-        self._enrolled = enrolled
+        self._listed_voters = listed_voters
 
     def close(self) -> None:
         if self._serf is not None:
@@ -109,7 +109,7 @@ class Directory:
             alive=frozenset(alive),
             down=frozenset(labels.keys() - alive.keys()),
             retired=frozenset(node for node in left if labels[node]),
-            unlisted=frozenset(unlinked and unlinked.difference(self._enrolled() or unlinked)),
+            unlisted=frozenset(unlinked and unlinked.difference(self._listed_voters() or unlinked)),
             wants_events=any(events_tag(self._namespace) in member.tags for member in alive.values()),
         )
 
@@ -122,7 +122,7 @@ class Directory:
         replaceable = {node for node in agents if labels[node]}
         if not untagged and not replaceable:
             return frozenset()
-        listed = self._enrolled()
+        listed = self._listed_voters()
         if listed is None:
             # This keeps many new nodes from all connecting to each other before any message is sent.
             return frozenset(untagged | (replaceable & {self._node}))

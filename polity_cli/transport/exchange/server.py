@@ -113,7 +113,7 @@ class Exchange:
         connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
         publish: Callable[[Endpoint | None], None] = lambda endpoint: None,
-        enrolled: Callable[[], Collection[str] | None] = lambda: None,
+        listed_voters: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
         lender: RunFileProvider | None = None,
@@ -137,7 +137,7 @@ class Exchange:
         self._bulk_voter = VoterThread(
             "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
         )
-        self._directory = Directory(connect, namespace, node, enrolled, find_bound)
+        self._directory = Directory(connect, namespace, node, listed_voters, find_bound)
         self._serf_worker = Worker("exchange-directory")
         self._client_context = client_context()
         self._links: dict[str, Link] = {}

@@ -193,8 +193,8 @@ def _is_set_up(result: Result, before: View, after: View) -> bool:
     ports = {int(it.rpartition(":")[2]) for it in options if it.startswith("--address")}
     if "--http" in options:
         ports.add(_HTTP_PORT)
-    is_enrolled = node in after.voters or "--no-vote" in options
-    return is_enrolled and ports <= end.ports and bool(end.agent)
+    is_listed = node in after.voters or "--no-vote" in options
+    return is_listed and ports <= end.ports and bool(end.agent)
 
 
 def _has_new_file(result: Result, part: str) -> bool:

@@ -419,7 +419,7 @@ def _replace_voters(session: Session, by: tuple[str, ...]) -> None:
     before = {entry.node for entry in found.electorate.voters}
     new, gone = sorted(set(by) - before), sorted(before - set(by))
     policy = voters.change_to_add(session, new, found) if new else voters.change_to_remove(gone, found)
-    voters.carry_out(session, policy._replace(strike=frozenset(gone)), found, deadline=Deadline(_CHANGE_S))
+    voters.carry_out(session, policy._replace(remove=frozenset(gone)), found, deadline=Deadline(_CHANGE_S))
 
 
 class _Reaches:

@@ -64,11 +64,11 @@ def test_without_its_own_member_there_is_nothing_to_see():
     assert poll(Serf(member("n2", endpoint=OTHER))) is None
 
 
-@pytest.mark.parametrize(("enrolled", "non_voters"), [({"n1", "n2"}, {"n3"}), (None, {"n2", "n3"})])
-def test_an_agent_without_the_tag_is_a_non_voter_unless_it_is_enrolled(enrolled, non_voters):
+@pytest.mark.parametrize(("listed_voters", "non_voters"), [({"n1", "n2"}, {"n3"}), (None, {"n2", "n3"})])
+def test_an_agent_without_the_tag_is_a_non_voter_unless_it_is_enrolled(listed_voters, non_voters):
     untagged = [member(name, endpoint=OTHER, votes=False) for name in ("n2", "n3")]
     serf = Serf(member("n1", endpoint=OWN), *untagged)
-    assert Directory(serf.connect, "polity", "n1", lambda: enrolled).poll().non_voters == non_voters
+    assert Directory(serf.connect, "polity", "n1", lambda: listed_voters).poll().non_voters == non_voters
 
 
 def test_the_directory_reconnects_after_an_error():

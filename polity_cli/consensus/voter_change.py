@@ -14,24 +14,24 @@ MOST_VOTERS = 100
 
 
 class VoterChange(NamedTuple):
-    """The voters to add (`enrol`), the nodes to remove (`strike`), and optionally a new quorum rule.
+    """The voters to add (`add`), the nodes to remove (`remove`), and optionally a new quorum rule.
 
     A new voter replaces the previous voter of its node. With `keeps_tolerance`, nodes are removed only as far
     as the cluster still tolerates the same number of failures, because they may return.
     """
 
-    enrol: tuple[Enrolled, ...] = ()
-    strike: frozenset[str] = frozenset()
+    add: tuple[Enrolled, ...] = ()
+    remove: frozenset[str] = frozenset()
     rule: QuorumRule | None = None
     keeps_tolerance: bool = False
 
     def applied_to(self, voter_set: VoterSet) -> VoterSet:
         """The voter set after the change. Raises BadInput if the quorum rule is unsafe for the new voter
         set."""
-        replaced = {e.node for e in self.enrol}
-        voters = {e for e in voter_set.voters if e.node not in replaced} | set(self.enrol)
+        replaced = {e.node for e in self.add}
+        voters = {e for e in voter_set.voters if e.node not in replaced} | set(self.add)
         new = VoterSet(tuple(sorted(voters)), voter_set.rule if self.rule is None else self.rule)
-        for node in sorted(self.strike - replaced):
+        for node in sorted(self.remove - replaced):
             smaller = new._replace(voters=tuple(e for e in new.voters if e.node != node))
             if not self.keeps_tolerance or smaller.may_fail >= voter_set.may_fail:
                 new = smaller
@@ -41,7 +41,7 @@ class VoterChange(NamedTuple):
 
 def can_spare_any(voter_set: VoterSet, nodes: frozenset[str]) -> bool:
     """Return whether one of these nodes can be removed without reducing the failure tolerance."""
-    return VoterChange(strike=nodes, keeps_tolerance=True).applied_to(voter_set) != voter_set
+    return VoterChange(remove=nodes, keeps_tolerance=True).applied_to(voter_set) != voter_set
 
 
 def change_for(
@@ -55,9 +55,9 @@ def change_for(
     ids = list(answering.values())
     # Nodes that reply with the same id have copies of one ledger, and nothing shows which is the original.
     answering = {node: voter for node, voter in answering.items() if ids.count(voter) == 1}
-    enrolled = {e.node: e.voter for e in voter_set.voters}
-    strike = gone & frozenset(enrolled) - frozenset(answering)
-    replaced = [node for node in answering if node in enrolled and enrolled[node] != answering[node]]
-    seats = most - len(enrolled) + len(strike)
-    new = sorted(node for node in answering if node not in enrolled)[: max(0, seats)]
-    return VoterChange(tuple(Enrolled(answering[node], node) for node in sorted([*replaced, *new])), strike)
+    listed = {e.node: e.voter for e in voter_set.voters}
+    remove = gone & frozenset(listed) - frozenset(answering)
+    replaced = [node for node in answering if node in listed and listed[node] != answering[node]]
+    seats = most - len(listed) + len(remove)
+    new = sorted(node for node in answering if node not in listed)[: max(0, seats)]
+    return VoterChange(tuple(Enrolled(answering[node], node) for node in sorted([*replaced, *new])), remove)

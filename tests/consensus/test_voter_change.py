@@ -7,8 +7,8 @@ from itertools import combinations
 import pytest
 
 from polity_cli.consensus.electorate import Enrolled
-from polity_cli.consensus.enrolment import VoterChange, change_for
 from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.errors import BadInput
 from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import MAJORITY, voter_id
@@ -35,7 +35,7 @@ def test_a_wish_keeps_what_another_node_has_changed_meanwhile():
 
 
 def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
-    wanted = VoterChange(enrol=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(
+    wanted = VoterChange(add=(Enrolled(voter_id(9), "n3"), Enrolled(voter_id(4), "n4"))).applied_to(
         voter_set(1, 2, 3)
     )
     assert {(e.node, e.voter) for e in wanted.voters} == {
@@ -48,13 +48,13 @@ def test_a_new_voter_replaces_the_old_one_of_its_node() -> None:
 
 def test_a_wish_with_an_unsafe_rule_is_refused() -> None:
     with pytest.raises(BadInput, match="votes, but there are only"):
-        VoterChange(strike=frozenset({"n3"})).applied_to(voter_set(1, 2, 3))
-    lenient = VoterChange(strike=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
+        VoterChange(remove=frozenset({"n3"})).applied_to(voter_set(1, 2, 3))
+    lenient = VoterChange(remove=frozenset({"n3"}), rule=QuorumPercentage(0.5, 1))
     assert lenient.applied_to(voter_set(1, 2, 3)).q == 2
 
 
 def test_a_wish_can_be_applied_twice() -> None:
-    voter_change = VoterChange(enrol=(Enrolled(voter_id(4), "n4"),), strike=frozenset({"n1"}))
+    voter_change = VoterChange(add=(Enrolled(voter_id(4), "n4"),), remove=frozenset({"n1"}))
     once = voter_change.applied_to(voter_set(1, 2, 3))
     assert voter_change.applied_to(once) == once
 
@@ -62,25 +62,25 @@ def test_a_wish_can_be_applied_twice() -> None:
 def test_the_wish_enrols_nodes_that_answer_and_removes_absent_ones() -> None:
     answering = {"n1": voter_id(1), "n2": voter_id(8), "n4": voter_id(4)}
     voter_change = change_for(voter_set(1, 2, 3, 5), answering=answering, gone=frozenset({"n5", "n7"}))
-    assert {e.node: e.voter for e in voter_change.enrol} == {"n2": voter_id(8), "n4": voter_id(4)}
-    assert voter_change.strike == {"n5"}
+    assert {e.node: e.voter for e in voter_change.add} == {"n2": voter_id(8), "n4": voter_id(4)}
+    assert voter_change.remove == {"n5"}
     assert {e.node for e in voter_change.applied_to(voter_set(1, 2, 3, 5)).voters} == {"n1", "n2", "n3", "n4"}
 
 
 def test_copies_of_one_ledger_are_not_enrolled() -> None:
     answering = {"n3": voter_id(3), "n4": voter_id(7), "n5": voter_id(7), "n6": voter_id(6)}
     voter_change = change_for(voter_set(1, 2, 3), answering=answering, gone=frozenset())
-    assert [e.node for e in voter_change.enrol] == ["n6"]
+    assert [e.node for e in voter_change.add] == ["n6"]
 
 
 def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
     answering = {name: voter_id(int(name[1:])) for name in ("n1", "n2", "n3", "n4", "n5")}
     voter_change = change_for(voter_set(1, 2, 3), answering=answering, gone=frozenset(), most=4)
-    assert [e.node for e in voter_change.enrol] == ["n4"]
+    assert [e.node for e in voter_change.add] == ["n4"]
     del answering["n3"]
     voter_change = change_for(voter_set(1, 2, 3, 4), answering=answering, gone=frozenset({"n3"}), most=4)
-    assert [e.node for e in voter_change.enrol] == ["n5"]
-    assert voter_change.strike == {"n3"}
+    assert [e.node for e in voter_change.add] == ["n5"]
+    assert voter_change.remove == {"n3"}
 
 
 @pytest.mark.parametrize(
@@ -95,8 +95,8 @@ def test_if_the_electorate_is_full_a_node_replaces_one_that_left() -> None:
     ],
 )
 def test_an_automatic_change_keeps_as_many_voters_to_spare(voters, joined, absent, expected):
-    enrol = tuple(Enrolled(voter_id(int(n)), f"n{n}") for n in joined)
-    voter_change = VoterChange(enrol, frozenset(f"n{n}" for n in absent), keeps_tolerance=True)
+    add = tuple(Enrolled(voter_id(int(n)), f"n{n}") for n in joined)
+    voter_change = VoterChange(add, frozenset(f"n{n}" for n in absent), keeps_tolerance=True)
     assert voter_change.applied_to(voter_set(*map(int, voters), rule=MAJORITY)) == voter_set(
         *map(int, expected), rule=MAJORITY
     )
@@ -108,7 +108,7 @@ def test_every_quorum_is_one_after_automatic_removals_too_in_whatever_order(size
     before = voter_set(*range(1, size + 1), rule=rule)
     after = before
     for absent in (["n1"], ["n3", "n2"], [e.node for e in before.voters]):  # as by nodes that race
-        voter_change = VoterChange(strike=frozenset(absent), keeps_tolerance=True)
+        voter_change = VoterChange(remove=frozenset(absent), keeps_tolerance=True)
         after = voter_change.applied_to(after)
         assert voter_change.applied_to(after) == after
         for quorum in combinations([e.voter for e in before.voters], before.q):
