@@ -35,10 +35,10 @@ from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfError, S
 from polity_cli.failover.service import FailoverService
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
+from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import watch_members
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import TagKeeper
-from polity_cli.membership.tending import MembershipMaintainer
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.board import ReportStore
 from polity_cli.reports.inspector import Inspector
@@ -142,7 +142,7 @@ class Agent:
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
         self._lock = AgentLock(self._leaving)
         self._client = Client(settings, is_service=True)
-        self._tender = MembershipMaintainer(settings, self._client, self._leaving, self._set_votes)
+        self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_votes)
         self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
@@ -185,7 +185,7 @@ class Agent:
             # A second agent should start nothing. If Serf is down, `_connect_as_voter` takes the lock later.
             with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
                 self._lock.acquire(serf, self._settings, node_name(serf))
-            start_thread("reconcile", self._tender.reconcile_electorate)
+            start_thread("reconcile", self._maintainer.reconcile_electorate)
             self._renew_failover()
             self._renew_watcher()
             self._renew_http()
@@ -241,7 +241,7 @@ class Agent:
     def _apply(self, old: Settings, new: Settings) -> None:
         self._settings = new
         self._client.settings = new
-        self._tender.on_reload(new)
+        self._maintainer.on_reload(new)
         self._renew_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
@@ -393,7 +393,7 @@ class Agent:
             self._announced_list = news.polity, news.epoch
 
     def _note_new_members(self) -> None:
-        self._tender.on_new_members()
+        self._maintainer.on_new_members()
         if self._tag_keeper is not None:
             self._tag_keeper.check_soon()
         if self._exchange is not None:
@@ -484,7 +484,7 @@ class Agent:
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
         start_thread("orphans", self._give_back_orphans, node)
-        start_thread("rejoin", self._tender.call_absent_voters)
+        start_thread("rejoin", self._maintainer.call_absent_voters)
         start_thread("record", self._record_follower.run)
 
     def _start_notifying(self, node: str) -> None:

@@ -394,10 +394,10 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
 def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
     founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
-    def ask(query: m.Query, tend: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:
+    def ask(query: m.Query, save_due: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:
         spawned.clear()
         monkeypatch.delenv("POLITY_TEND", raising=False)
-        for name, value in founded.env(POLITY_TEND=tend).items():
+        for name, value in founded.env(POLITY_TEND=save_due).items():
             monkeypatch.setenv(name, value)
         monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(query, serial_entries))
         assert handle_event()
@@ -407,7 +407,7 @@ def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
         return len(programs) // 2
 
     about_role = m.Read(ATTEMPT, POLITY, 1, "leader")
-    assert ask(about_role, tend="0") == 0
+    assert ask(about_role, save_due="0") == 0
     # The process that is started sends such messages itself.
     assert ask(m.Fetch(ATTEMPT, b"", 0), serial_entries=(bytes(len(NO_CHECK)), NO_CHECK)) == 0
     assert [ask(about_role), ask(about_role)] == [1, 0]

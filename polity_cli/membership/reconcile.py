@@ -3,7 +3,7 @@
 Each check observes the cluster (`observation.py`), computes a change (`policy.py`), and has it decided by
 consensus. The voters take turns, so that they rarely compete.
 
-Agents check regularly (`tending.py`). On nodes that have only the hook, the hook starts a process for the
+Agents check regularly (`maintainer.py`). On nodes that have only the hook, the hook starts a process for the
 check (`hook.py`). It runs until every departed node that can be removed has returned or been removed.
 """
 

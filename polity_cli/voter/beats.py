@@ -149,7 +149,7 @@ class BeatVoter:
                     wake = self._wake = Stop(stop)
                 try:
                     writer = writer or self._start(path, node, opened)
-                    pause_s = _TICK_S if writer is None else self.tend(writer)
+                    pause_s = _TICK_S if writer is None else self.save_due(writer)
                     failures = 0
                 except (LedgerError, OSError) as error:
                     failures += 1
@@ -163,7 +163,7 @@ class BeatVoter:
                 wake.wait(pause_s)
             if writer is not None:
                 with suppress(LedgerError):  # the notes then stay, as after a crash
-                    self.tend(writer, is_last=True)
+                    self.save_due(writer, is_last=True)
 
     def _start(self, path: str, node: str, opened: ExitStack) -> Ledger | None:
         """Become the one process that keeps this ledger's leases. Returns None while another agent is."""
@@ -202,7 +202,7 @@ class BeatVoter:
         self._reader = None
         self.memory.kept = {}
 
-    def tend(self, writer: Ledger, *, is_last: bool = False) -> float:
+    def save_due(self, writer: Ledger, *, is_last: bool = False) -> float:
         """Write what is due, in one commit. Returns the seconds until the next call, unless a beat wakes it.
 
         The last call leaves a ledger without notes and bound, as if the agent had never kept a beat.

@@ -49,7 +49,7 @@ def handle(answer_fd: int, has_orphaned_roles: Callable[[str, str, str], bool]) 
     if reply is not None:
         os.write(answer_fd, reply)
     if _has_run_records(state_dir) and has_orphaned_roles(state_dir, namespace, node):
-        _start_tending(state_dir, namespace)
+        _start_reconciling(state_dir, namespace)
 
 
 def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
@@ -148,7 +148,7 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
         os.utime(path)
         _start_rejoining(state_dir, namespace, node)
-        _start_tending(state_dir, namespace)
+        _start_reconciling(state_dir, namespace)
     except OSError as error:
         from polity_cli.voter.hook_log import log_error  # noqa: PLC0415 - only an error needs `logging`
 
@@ -185,7 +185,7 @@ def _start_rejoining(state_dir: str, namespace: str, node: str) -> None:
         _spawn(command, os.devnull)  # the process opens the hook's log by itself
 
 
-def _start_tending(state_dir: str, namespace: str) -> None:
+def _start_reconciling(state_dir: str, namespace: str) -> None:
     _start_polity("voters", "tend", "--state-dir", state_dir, "--namespace", namespace)
 
 

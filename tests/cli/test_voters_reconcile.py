@@ -13,14 +13,14 @@ def test_it_enrols_a_new_voter_and_says_whether_it_changed_anything(cluster: Clu
     nodes = cluster(1, voters="agent")
     first = nodes["n1"]
 
-    def tend(every_s: str) -> str:
+    def reconcile(every_s: str) -> str:
         # Only this process may change the electorate, so the agents keep POLITY_TEND=0.
         done = polity("voters", "tend", "--json", **first.env | {"POLITY_TEND": every_s})
         assert done.returncode == 0, done
         return json.loads(done.stdout)["outcome"]
 
-    assert tend("1") == "unchanged", "before the founding there is no error for the hook's log"
+    assert reconcile("1") == "unchanged", "before the founding there is no error for the hook's log"
     ok(ask(first, "found", "--expect", "1", "--min-votes", "1"))
     add_nodes(nodes, 1)
-    assert [tend(every_s) for every_s in ("0", "1", "1")] == ["unchanged", "changed", "unchanged"]
+    assert [reconcile(every_s) for every_s in ("0", "1", "1")] == ["unchanged", "changed", "unchanged"]
     assert ask(first, "voters").data["population"] == 2

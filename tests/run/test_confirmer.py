@@ -86,7 +86,7 @@ class World(Dialer, NoNews):
         self._machine.now_s = max(self.clock(), min(until_s, self._events[0][0]) if self._events else until_s)
         assert self.now_s < 1000, "the thread does not end"
         for agent in self.agents.values():
-            agent.tend()
+            agent.save_due()
         while self._events and self._events[0][0] <= self.clock():
             *_, action, arguments = heappop(self._events)
             action(*arguments)

@@ -23,12 +23,12 @@ class Agent:
     def beat(self, *asked, epoch=1):
         return verdicts(self.voter, *asked, epoch=epoch)
 
-    def tend(self, **options):
-        return self.voter.tend(self.writer, **options)
+    def save_due(self, **options):
+        return self.voter.save_due(self.writer, **options)
 
     def keep(self, *asked, epoch=1):
         self.beat(*asked, epoch=epoch)
-        self.tend()
+        self.save_due()
         assert all(self.beat(*asked, epoch=epoch))
 
 

@@ -75,7 +75,7 @@ def hand_on(ledger, lasts_s, epoch=2):
 
 def test_a_beat_is_kept_only_once_the_ledger_covers_it(agent, hook):
     assert agent.beat(JOB, OTHER) == [False, False]
-    agent.tend()
+    agent.save_due()
     assert agent.beat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
     assert (set(hook.noted_leases()[0]), bound_s(hook)) == ({JOB, OTHER}, BOUND_S)
     assert (hook.is_beaten("job"), hook.is_beaten("new")) == (True, False)
@@ -88,7 +88,7 @@ def test_beats_write_only_to_raise_the_bound(agent, machine, path):
         before = footprint(path)
         machine.now_s += 2.5
         assert agent.beat(JOB) == [True]
-        agent.tend()
+        agent.save_due()
         writes += footprint(path) != before
     assert writes == 3
 
@@ -132,7 +132,7 @@ def test_a_beat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, 
 )
 def test_an_unusual_lease_is_never_kept(agent, hook, lease):
     agent.beat(lease)
-    agent.tend()
+    agent.save_due()
     assert (agent.beat(lease), hook.noted_leases()) == ([False], ([], 0))
 
 
@@ -148,7 +148,7 @@ def test_no_beat_is_kept_in_another_epoch_or_a_joint_one(agent, hook):
 def test_a_note_that_was_wanted_before_a_change_is_not_written_in_it(agent, hook):
     agent.beat(JOB)
     enter(hook, 2)
-    agent.tend()
+    agent.save_due()
     assert hook.noted_leases() == ([], 0)
 
 
@@ -201,13 +201,13 @@ def test_a_note_hides_no_renewal(agent, hook, machine):
 def test_a_lease_that_runs_out_becomes_a_row_and_the_last_one_takes_the_bound_along(agent, hook, machine):
     agent.keep(JOB, OTHER)
     machine.now_s += 3.5
-    assert (agent.tend(), agent.ended) == (0.5, [])
+    assert (agent.save_due(), agent.ended) == (0.5, [])
     machine.now_s += 0.5
-    agent.tend()
+    agent.save_due()
     assert (hook.lease("other"), agent.ended) == (("n 2", 1, 0, 0), [key_of("other")])
     assert bound_s(hook) == BOUND_S - 4
     machine.now_s += 6
-    assert agent.tend() == float("inf")
+    assert agent.save_due() == float("inf")
     assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 0, 0), ([], 0))
 
 
@@ -217,14 +217,14 @@ def test_a_released_role_loses_its_note(agent, hook):
         vacancy = Tenure(4, None, b"claim--1", released=True)
         transaction.save(m.Register(ballot(1), ballot(1), vacancy, ballot(1), vacancy))
     assert hook.running_leases() == agent.ledger.running_leases() == []
-    agent.tend()
+    agent.save_due()
     assert hook.noted_leases() == ([], 0)
 
 
 def test_a_recalled_role_keeps_its_lease(agent, hook):
     agent.keep(JOB)
     accept(hook, 1, Tenure(4, None, b"claim--1"), role="job")
-    agent.tend()
+    agent.save_due()
     assert agent.ledger.running_leases() == [JOB]
 
 
@@ -237,7 +237,7 @@ def test_the_late_beat_of_an_earlier_holder_hides_no_lease(agent, hook):
 def test_an_agent_that_stops_leaves_plain_rows(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 4
-    agent.tend(is_last=True)
+    agent.save_due(is_last=True)
     assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 6, 0), ([], 0))
     assert agent.beat(JOB) == [False]
 
@@ -249,7 +249,7 @@ def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeyp
     monkeypatch.setattr(
         agent.writer, "change_notes", lambda it: during.extend(agent.beat(JOB)) or change_notes(it)
     )
-    agent.tend()
+    agent.save_due()
     assert during == [False]
 
 
@@ -266,7 +266,7 @@ def test_a_beat_during_a_slow_commit_counts_from_its_own_time(agent, machine, mo
     monkeypatch.setattr(agent.writer, "change_notes", slowly)
     machine.now_s += 30  # the bound is due
     agent.beat(JOB)
-    agent.tend()
+    agent.save_due()
     assert agent.ledger.lease("job").left_s == 7
 
 
@@ -276,8 +276,8 @@ def test_a_failed_commit_is_made_up_for(agent, hook, machine, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(agent.writer, "change_notes", fail)
         with pytest.raises(LedgerError):
-            agent.tend()
-    agent.tend()
+            agent.save_due()
+    agent.save_due()
     assert (hook.noted_leases(), agent.ended) == (([], 0), [key_of("job")])
 
 
@@ -297,7 +297,7 @@ def test_after_a_crash_a_lease_counts_as_just_renewed_within_the_bound(
     again = start_agent()
     assert again.ledger.lease("job") == ("n1", 3, left_s, 0)
     machine.now_s += left_s
-    again.tend()
+    again.save_due()
     assert again.ledger.noted_leases() == ([], 0)
 
 
@@ -316,7 +316,7 @@ def test_crashes_of_the_agent_give_a_silent_holder_its_lease_only_once(agent, st
     left_s = []
     for _ in range(4):
         machine.now_s += 4
-        (again := start_agent()).tend()
+        (again := start_agent()).save_due()
         left_s.append(again.ledger.lease("job").left_s)
     assert left_s == [10, 6, 2, 0]
 
@@ -350,7 +350,7 @@ def test_the_lease_of_a_change_outlasts_a_bound_that_comes_and_goes(agent, hook,
     assert [(it.role, it.term, it.left_ms) for it in agent.ledger.running_leases()] == [
         (ELECTORATE, 0, 20_000)
     ]
-    agent.tend()
+    agent.save_due()
     assert (hook.lease("other").older_s, bound_s(hook)) == (20, 20)
 
 
@@ -360,7 +360,7 @@ def test_a_new_voter_waits_for_the_bound_and_inherits_no_term(agent, hook, machi
         transaction.become(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
     assert agent.beat(JOB) == [False]
     machine.now_s += 10
-    agent.tend()
+    agent.save_due()
     assert agent.ledger.lease("job") == (None, 0, 0, BOUND_S - 10)
 
 

@@ -63,14 +63,14 @@ class MembershipMaintainer:
         self._check_early.set()
 
     @property
-    def _tend_every_s(self) -> float:
+    def _reconcile_every_s(self) -> float:
         return self._settings.reconcile.tend_every_s
 
-    def _wait_until_tending(self) -> bool:
+    def _wait_until_enabled(self) -> bool:
         """Wait while the settings turn the care of the electorate off. Returns False at the stop."""
         while not self._stopping.is_set():
             reloaded = self._reloaded
-            if self._tend_every_s:
+            if self._reconcile_every_s:
                 return True
             reloaded.wait()
         return False
@@ -79,13 +79,13 @@ class MembershipMaintainer:
         """Call absent voters when Serf's members change, and regularly, since the electorate may too."""
         settings = self._settings
         failures = 0
-        while self._wait_until_tending():
+        while self._wait_until_enabled():
             try:
                 with (
                     connect_to_serf(self._settings) as serf,
                     closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
                 ):
-                    while not self._stopping.is_set() and (every_s := self._tend_every_s):
+                    while not self._stopping.is_set() and (every_s := self._reconcile_every_s):
                         self._members_changed.clear()
                         is_waiting = not rejoiner.take_charge() or rejoiner.call_absent()
                         self._members_changed.wait(RETRY_S if is_waiting else every_s)
@@ -107,9 +107,9 @@ class MembershipMaintainer:
         repeats = 0
         reloaded = self._reloaded
         regular = self._next_regular_check()
-        while self._wait_until_tending():
+        while self._wait_until_enabled():
             early = self._check_early
-            repeat_s = backoff_s(repeats, _REPEAT_S, self._tend_every_s) if repeats else inf
+            repeat_s = backoff_s(repeats, _REPEAT_S, self._reconcile_every_s) if repeats else inf
             Stop(reloaded, early).wait(min(regular.left_s(), repeat_s, self._replacement_due.left_s()))
             is_regular = not regular.left_s()
             if is_regular or reloaded.is_set():
@@ -138,7 +138,7 @@ class MembershipMaintainer:
 
     def _next_regular_check(self) -> Deadline:
         # The jitter keeps agents that were started together from querying at the same time.
-        return Deadline(self._tend_every_s * random.uniform(0.75, 1.25) or inf)
+        return Deadline(self._reconcile_every_s * random.uniform(0.75, 1.25) or inf)
 
     def _check(self, session: Session, *, is_regular: bool) -> bool:
         """Check the voter list once. Returns False if a change is still due. Raises PolityError."""
