@@ -109,7 +109,7 @@ class Record:
         self._operations: list[Operation] = []
         self._electorates: list[Seen] = []
         self._wrong: list[Violation] = []
-        self._errands: list[RunningCommand] = []
+        self._tasks: list[RunningCommand] = []
         self._started = time.monotonic()
 
     @contextlib.contextmanager
@@ -121,12 +121,12 @@ class Record:
         with node.popen(*in_json(args), halt=halt) as process:
             command = RunningCommand(self, node, args, process)
             with self._lock:
-                self._errands.append(command)
+                self._tasks.append(command)
             try:
                 yield command
             finally:
                 with self._lock:
-                    self._errands.remove(command)
+                    self._tasks.remove(command)
                 command.close()
 
     def ask(self, node: NetNode, *args: str) -> Answer:
@@ -147,7 +147,7 @@ class Record:
     def running_commands(self) -> list[RunningCommand]:
         """The running commands."""
         with self._lock:
-            return list(self._errands)
+            return list(self._tasks)
 
     def add(self, answer: Answer, started: float, ended: float) -> None:
         with self._lock:

@@ -99,7 +99,7 @@ def a_lost_role_stops_nothing(patch):
 @bug(_finds("G1", RECALL, **MANUAL))
 def the_lock_is_given_back_before_the_check(patch):
     def give_back(decision, facts):
-        return decision.with_errand(BackgroundTask.RELEASE_LOCK) if facts.lock.lease else decision
+        return decision.with_task(BackgroundTask.RELEASE_LOCK) if facts.lock.lease else decision
 
     alter_decisions(patch, Mode.STOPPING, give_back)
 

@@ -17,8 +17,8 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.fences.interface import FenceTiming, Fencing
+from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
-from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S

@@ -17,7 +17,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.starters import direct_starters
 from polity_cli.units.members.starts import Stage, is_stopped_for_job
 from polity_cli.units.storage.interface import Condition
-from polity_cli.units.supervisor.errands import Task
+from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.rules.decision import RETRY_S, Decision, SupervisorStatus

@@ -18,7 +18,7 @@ from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.errands import Task
+from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import RETRY_S

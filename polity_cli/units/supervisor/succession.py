@@ -11,8 +11,8 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
+from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.custody import WorkLockManager
-from polity_cli.units.supervisor.errands import Task
 from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import NodeParts

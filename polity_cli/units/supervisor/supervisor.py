@@ -18,11 +18,11 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.goals import ResourceGoal
 from polity_cli.units.members.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
+from polity_cli.units.supervisor.background_tasks import BackgroundTasks, Task
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
-from polity_cli.units.supervisor.errands import BackgroundTasks, Task
 from polity_cli.units.supervisor.fitness import EligibilityChecker, trouble_of
 from polity_cli.units.supervisor.inheritance import HandoverState
 from polity_cli.units.supervisor.kill_log import KillLog
@@ -57,7 +57,7 @@ class Supervisor:
         self._checks = Checks(node)
         self._change = ChangeWatcher(node)
         self._succession = SupervisorReplacement(node, self._role, self._custody, self._reporter)
-        self._errands = BackgroundTasks(node, self._task_of)
+        self._tasks = BackgroundTasks(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = RuleState(Mode.WITHDRAWING, boottime_s())
         self._storage = StorageKeeper(node, self._custody)
@@ -92,7 +92,7 @@ class Supervisor:
         self._publisher.publish_findings(self._storage.condition())
         self._publisher.publish(decision, facts)
         self._change.follow(decision)
-        self._errands.keep(decision.errands)
+        self._tasks.keep(decision.tasks)
         self._answer(decision)
         return decision
 
@@ -132,7 +132,7 @@ class Supervisor:
     def _observe(self, shutdown: ShutdownNotice | None) -> Facts:
         """Gather the facts. Those that may take a moment come first, so that the deadlines are current."""
         node = self._node
-        self._errands.collect()
+        self._tasks.collect()
         trouble = self._trouble(shutdown)
         pending = self._succession.pending()
         members = node.group.facts()
@@ -147,7 +147,7 @@ class Supervisor:
             lock=lock,
             timers=self._timers.facts(),
             has_storage=self._storage.is_taken,
-            busy=self._errands.busy,
+            busy=self._tasks.busy,
             passed_s=self._checks.passed_s,
             trouble=trouble,
             adoption=self._adoption.facts(lock.lease) if self._adoption else None,
@@ -166,7 +166,7 @@ class Supervisor:
         if trouble := self._fitness.check(is_adopting=self._adoption is not None):
             return trouble
         if (
-            BackgroundTask.TAKE_LOCK in self._errands.busy
+            BackgroundTask.TAKE_LOCK in self._tasks.busy
             and self._fitness.timeout_s != self._custody.timeout_s
         ):
             return EligibilityProblem("the timeout of the fence has changed")
@@ -219,11 +219,11 @@ class Supervisor:
             return
         self._node.waker.wake()
 
-    def _task_of(self, errand: BackgroundTask) -> Task:
+    def _task_of(self, kind: BackgroundTask) -> Task:
         role = self._role
         custody = self._custody
         ended = self._state.stopping.ended
-        match errand:
+        match kind:
             case BackgroundTask.STAND:
                 self._reporter.tell(Phase.STANDBY)
                 return role.standing()

@@ -149,7 +149,7 @@ class Decision(NamedTuple):
     showing: SupervisorStatus
     timers: Timers
     members: ResourceRequest = ResourceRequest()
-    errands: tuple[BackgroundTask, ...] = ()
+    tasks: tuple[BackgroundTask, ...] = ()
     checking: HealthCheckPlan | None = None
     replaces: bool = False
     """Whether to execute the new program of the pending reload now."""
@@ -162,8 +162,8 @@ class Decision(NamedTuple):
     """The failure for which the pending change must be rolled back."""
     keeps_change: bool = False
 
-    def with_errand(self, errand: BackgroundTask) -> "Decision":
-        return self._replace(errands=(*self.errands, errand))
+    def with_task(self, task: BackgroundTask) -> "Decision":
+        return self._replace(tasks=(*self.tasks, task))
 
     def waking_by(self, at_s: float) -> "Decision":
         return self._replace(wake_s=min(self.wake_s, at_s))

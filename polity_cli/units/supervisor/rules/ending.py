@@ -162,9 +162,9 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
         showing = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
     else:
         showing = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
-    decision = _pressing(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
+    decision = _pressing(state, facts, showing).with_task(BackgroundTask.NOTE_UNFIT)
     if facts.role.lease is not None and not facts.role.is_dropped:  # a held role would look healthy
-        decision = decision.with_errand(BackgroundTask.DROP_ROLE)
+        decision = decision.with_task(BackgroundTask.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
 
 
@@ -211,9 +211,9 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
         wake_s=min(at_s for at_s in (hurry_at_s, kill_at_s, now_s + RETRY_S) if at_s > now_s),
     )
     if (lock is None or lock.lost) and BackgroundTask.TAKE_LOCK not in facts.busy:
-        decision = decision.with_errand(BackgroundTask.RESUME_LOCK)
+        decision = decision.with_task(BackgroundTask.RESUME_LOCK)
     if state.stopping.may_last and now_s < own_limit_s:
-        decision = decision.with_errand(BackgroundTask.EXTEND_STOP)
+        decision = decision.with_task(BackgroundTask.EXTEND_STOP)
     return decision
 
 
@@ -293,15 +293,15 @@ def ended(state: RuleState, facts: Facts) -> Decision:
 def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
     """Release the lock and then the role, even if the first step fails. Return None when both are done."""
     lock = facts.lock
-    if any(errand in facts.busy for errand in _BEFORE_GIVING_BACK):
+    if any(task in facts.busy for task in _BEFORE_GIVING_BACK):
         return decision
     if lock.is_owed and not lock.failures:
         ends_work = decision.state.stopping.ends_work
-        return decision.with_errand(BackgroundTask.RELEASE_LOCK if ends_work else BackgroundTask.FREE_LOCKS)
+        return decision.with_task(BackgroundTask.RELEASE_LOCK if ends_work else BackgroundTask.FREE_LOCKS)
     if facts.role.lease is not None:
-        return decision.with_errand(BackgroundTask.RELEASE_ROLE)
+        return decision.with_task(BackgroundTask.RELEASE_ROLE)
     if lock.is_owed and not (facts.must_end and lock.failures >= _LAST_ATTEMPTS):
-        return decision.with_errand(BackgroundTask.FREE_LOCKS)
+        return decision.with_task(BackgroundTask.FREE_LOCKS)
     return None
 
 

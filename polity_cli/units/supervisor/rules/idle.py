@@ -52,7 +52,7 @@ def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
     if trouble := facts.trouble:
         text = f"does not stand by: {trouble.why}; {trouble.hint}"
         showing = SupervisorStatus(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
-        decision = _patrolling(state, facts, showing).with_errand(BackgroundTask.NOTE_UNFIT)
+        decision = _patrolling(state, facts, showing).with_task(BackgroundTask.NOTE_UNFIT)
     elif BackgroundTask.NOTE_UNFIT in facts.busy:
         return Transition(
             Mode.RELEASING, state, "withdraws its `unfit` note, because the node is eligible again"
@@ -74,7 +74,7 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
     if why := _why_withdraw(facts):
         return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
     text = facts.role.news or f"requests the role {facts.job.role}"
-    return _patrolling(state, facts, SupervisorStatus(text)).with_errand(BackgroundTask.STAND)
+    return _patrolling(state, facts, SupervisorStatus(text)).with_task(BackgroundTask.STAND)
 
 
 def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -84,9 +84,9 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.must_end or facts.adoption.obstacle:
         return Transition(Mode.WITHDRAWING, state, "abandons the adoption", _on_adoption(facts))
     showing = SupervisorStatus(f"adopts {facts.definition.text}")
-    decision = Decision(state, showing, Timers(), errands=(BackgroundTask.CHECK_ADOPTION,))
+    decision = Decision(state, showing, Timers(), tasks=(BackgroundTask.CHECK_ADOPTION,))
     is_ready = facts.adoption.is_checked and not facts.trouble
-    return decision.with_errand(BackgroundTask.STAND) if is_ready else decision
+    return decision.with_task(BackgroundTask.STAND) if is_ready else decision
 
 
 def withdrawing(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -114,17 +114,17 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.lock.news:
         showing = SupervisorStatus(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
     if facts.adoption:
-        errands = (BackgroundTask.TAKE_LOCK, BackgroundTask.CHECK_ADOPTION)
-        return Decision(state, showing, Timers(), errands=errands, wake_s=role.deadline_s)
-    decision = _patrolling(state, facts, showing).with_errand(BackgroundTask.TAKE_LOCK)
+        tasks = (BackgroundTask.TAKE_LOCK, BackgroundTask.CHECK_ADOPTION)
+        return Decision(state, showing, Timers(), tasks=tasks, wake_s=role.deadline_s)
+    decision = _patrolling(state, facts, showing).with_task(BackgroundTask.TAKE_LOCK)
     return request_rules.without_work(decision.waking_by(role.deadline_s), facts)
 
 
 def _patrolling(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
     decision = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
     if facts.lock.lacks_polity:
-        return decision.with_errand(BackgroundTask.AWAIT_POLITY)
-    return decision.with_errand(BackgroundTask.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
+        return decision.with_task(BackgroundTask.AWAIT_POLITY)
+    return decision.with_task(BackgroundTask.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
 
 
 def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:

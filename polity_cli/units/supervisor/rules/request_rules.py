@@ -45,7 +45,7 @@ def replacing(decision: Decision, facts: Facts, *leases: LeaseFacts) -> Decision
     if error:
         return decision._replace(answer=error)
     if not all(has_time_for(order, lease, facts.now_s) for lease in leases):
-        return decision.with_errand(BackgroundTask.PROLONG)
+        return decision.with_task(BackgroundTask.PROLONG)
     if facts.timers.wanted != decision.timers:
         return decision.waking_by(facts.now_s)
     if facts.timers.in_force != decision.timers:

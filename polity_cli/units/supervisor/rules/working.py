@@ -99,7 +99,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         return _obeying(decision, facts)
     # Requests must wait, because the lock's next term would cancel a lease extended for a reload.
     is_safe = facts.timers.in_force == timers or BackgroundTask.RESTORE_LEASE in facts.busy
-    return decision.with_errand(BackgroundTask.RESTORE_LEASE) if is_safe else decision
+    return decision.with_task(BackgroundTask.RESTORE_LEASE) if is_safe else decision
 
 
 def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -138,9 +138,9 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     # Only a snapshot from after the block proves that no service has started.
     decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block)
     if lock.tenure.is_pinned:
-        decision = decision.with_errand(BackgroundTask.READ_PIN)
+        decision = decision.with_task(BackgroundTask.READ_PIN)
     if role.other_tenure and not role.other_tenure.is_paused:
-        decision = decision.with_errand(BackgroundTask.REGAIN_ROLE)
+        decision = decision.with_task(BackgroundTask.REGAIN_ROLE)
     return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
 
 

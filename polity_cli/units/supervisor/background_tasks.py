@@ -1,4 +1,4 @@
-"""Runs the background tasks (`errands`) of a decision, each in its own thread because voters may be slow."""
+"""Runs the background tasks of a decision, each in its own thread because voters may be slow."""
 
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
@@ -39,19 +39,19 @@ class BackgroundTasks:
 
     def collect(self) -> None:
         """Pass the results of finished tasks to their callbacks. Re-raises a task's exception."""
-        for errand, started in list(self._started.items()):
+        for kind, started in list(self._started.items()):
             if started.result.done():
-                del self._started[errand]
+                del self._started[kind]
                 started.task.on_result(started.result.result())
 
     def keep(self, wanted: Collection[BackgroundTask]) -> None:
         """Start the wanted tasks that are not running, and ask all others to stop."""
-        for errand, started in self._started.items():
-            if errand not in wanted and not started.stop.is_set():
+        for kind, started in self._started.items():
+            if kind not in wanted and not started.stop.is_set():
                 started.stop.set()
-        for errand in wanted:
-            if errand not in self._started:
-                task = self._task_of(errand)
+        for kind in wanted:
+            if kind not in self._started:
+                task = self._task_of(kind)
                 stop = Stop()
-                result = self._node.in_background(errand.name.lower(), partial(task.work, stop))
-                self._started[errand] = _StartedTask(task, stop, result)
+                result = self._node.in_background(kind.name.lower(), partial(task.work, stop))
+                self._started[kind] = _StartedTask(task, stop, result)
