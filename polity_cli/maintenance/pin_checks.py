@@ -62,7 +62,7 @@ def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadlin
 
     Role and lock are two registers, so both changes can be decided. The supervisor obeys the one that it
     learns first: either it stops the work and frees the lock, or it keeps the work and takes the role back.
-    A later pin always loses (`units/supervisor/custody.py`).
+    A later pin always loses (`units/supervisor/work_lock_manager.py`).
     Raises OutcomeUnknown if the supervisor does neither in time.
     """
     lock = session.query(lock_of(seat), deadline=deadline).tenure

@@ -10,8 +10,9 @@ previous tenure as released or records that its work has stopped.
    a deadline, and arms the watchdog.
 3. The holder creates a tenure with a lease, and keeps renewing it. `--fence manual` skips this step.
 
-The lock can therefore expire only while its holder has a deadline. See `units/supervisor/custody.py` for the
-holder's side, and `disk_pins.py` for pinning a service that is down.
+The lock can therefore expire only while its holder has a deadline. See
+`units/supervisor/work_lock_manager.py` for the holder's side, and `disk_pins.py` for pinning a service that
+is down.
 """
 
 from collections.abc import Collection

@@ -10,7 +10,6 @@ from polity_cli.run.holder import Holder
 from polity_cli.run.work_lock import WorkLock, free
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.inheritance import InheritedRole
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
@@ -19,6 +18,7 @@ from polity_cli.units.supervisor.rules.decide import RULES
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Transition
 from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor import Supervisor
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug

@@ -17,11 +17,11 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.goals import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
@@ -57,9 +57,9 @@ class _StorageGoalPeriod:
 class StorageKeeper:
     """Controls the storage thread. Only `finish` blocks. With any other fence, this class does nothing."""
 
-    def __init__(self, node: NodeParts, custody: WorkLockManager) -> None:
+    def __init__(self, node: NodeParts, lock_manager: WorkLockManager) -> None:
         self._node = node
-        self._custody = custody
+        self._lock_manager = lock_manager
         self._is_needed = node.definition.fence == Fence.DISK
         self._storage: Storage | None = None
         self._shift = _StorageGoalPeriod(_StorageGoal.LEAVE)
@@ -147,8 +147,8 @@ class StorageKeeper:
     def _begin_shift(self, goal: _StorageGoal) -> None:
         shift = _StorageGoalPeriod(goal, is_adopted=self._was_adopting and goal is _StorageGoal.HOLD)
         if goal is _StorageGoal.HOLD:
-            assert self._custody.renewals is not None
-            lock = self._custody.renewals.held
+            assert self._lock_manager.renewals is not None
+            lock = self._lock_manager.renewals.held
             confirm_lock = partial(confirm, lock, shift.over)
             shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
             # If HOLD is the first goal, this program has inherited the storage in a reload.

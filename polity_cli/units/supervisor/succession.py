@@ -12,7 +12,6 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.members.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.background_tasks import Task
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.leases import lease_of
 from polity_cli.units.supervisor.node import NodeParts
@@ -22,17 +21,18 @@ from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import request_rules
 from polity_cli.units.supervisor.rules.decision import Decision, Readiness, RuleState
 from polity_cli.units.supervisor.rules.facts import OrderFacts
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import Phase
 
 
 class SupervisorReplacement:
     def __init__(
-        self, node: NodeParts, role: RoleKeeper, custody: WorkLockManager, reporter: Reporter
+        self, node: NodeParts, role: RoleKeeper, lock_manager: WorkLockManager, reporter: Reporter
     ) -> None:
         self._node = node
         self._role = role
-        self._custody = custody
+        self._lock_manager = lock_manager
         self._reporter = reporter
         self._pending: OrderFacts | None = None
 
@@ -69,7 +69,7 @@ class SupervisorReplacement:
 
     def prolonging(self) -> Task:
         order = self._order
-        held = [renewals for renewals in (self._role.renewals, self._custody.renewals) if renewals]
+        held = [renewals for renewals in (self._role.renewals, self._lock_manager.renewals) if renewals]
         short = [one for one in held if not request_rules.has_time_for(order, lease_of(one), boottime_s())]
 
         def prolong(_: Stop) -> str:
@@ -103,13 +103,13 @@ class SupervisorReplacement:
         holding = InheritedRole(
             held.node, held.job.seat, electorate, held.lock, InheritedLease.of(self._role.renewals)
         )
-        if self._custody.renewals is None:
+        if self._lock_manager.renewals is None:
             return holding
         state = decision.state
         return holding._replace(
-            lock=InheritedLease.of(self._custody.renewals),
+            lock=InheritedLease.of(self._lock_manager.renewals),
             work_term=self._role.work_term,
-            timeout_s=self._custody.timeout_s,
+            timeout_s=self._lock_manager.timeout_s,
             is_pinned=state.mode is Mode.PINNED,
             is_up=decision.showing.phase is Phase.UP,
             marks=dict(state.progress.marks),
@@ -132,10 +132,10 @@ class SupervisorReplacement:
         self._role.inherit(role, holding.work_term, is_pinned=holding.is_pinned)
         if holding.lock is None:
             return state._replace(mode=Mode.AWAITING_LOCK)
-        self._custody.use_fence(node.fence, holding.timeout_s)
-        job = node.job._replace(bounds=self._custody.bounds, health=None)
+        self._lock_manager.use_fence(node.fence, holding.timeout_s)
+        job = node.job._replace(bounds=self._lock_manager.bounds, health=None)
         lock = holding.held(holding.lock, job, node.client)
-        self._custody.hold(lock, is_inherited=True, is_pinned=holding.is_pinned)
+        self._lock_manager.hold(lock, is_inherited=True, is_pinned=holding.is_pinned)
         mode = Mode.PINNED if holding.is_pinned else Mode.RUNNING
         return state._replace(
             mode=mode,

@@ -21,7 +21,6 @@ from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.background_tasks import BackgroundTasks, Task
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
 from polity_cli.units.supervisor.checks import Checks
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
 from polity_cli.units.supervisor.fitness import EligibilityChecker, trouble_of
 from polity_cli.units.supervisor.inheritance import HandoverState
@@ -39,6 +38,7 @@ from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
 from polity_cli.units.supervisor.timers import TimerSetter
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.wire.report import Phase, ShutdownNotice
 
 _WITH_MEMBERS = (Mode.RUNNING, Mode.PINNED, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
@@ -51,16 +51,16 @@ class Supervisor:
         self._reporter = self._publisher.reporter
         self._reporter.on_shutdown = node.waker.wake
         self._kill_log = KillLog(node, self._reporter)
-        self._custody = WorkLockManager(node, DoubleMounts(node, self._reporter))
-        self._role = RoleKeeper(node, partial(ServiceRun, node, self._reporter, self._custody))
-        self._timers = TimerSetter(node, self._custody)
+        self._lock_manager = WorkLockManager(node, DoubleMounts(node, self._reporter))
+        self._role = RoleKeeper(node, partial(ServiceRun, node, self._reporter, self._lock_manager))
+        self._timers = TimerSetter(node, self._lock_manager)
         self._checks = Checks(node)
         self._change = ChangeWatcher(node)
-        self._succession = SupervisorReplacement(node, self._role, self._custody, self._reporter)
+        self._succession = SupervisorReplacement(node, self._role, self._lock_manager, self._reporter)
         self._tasks = BackgroundTasks(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = RuleState(Mode.WITHDRAWING, boottime_s())
-        self._storage = StorageKeeper(node, self._custody)
+        self._storage = StorageKeeper(node, self._lock_manager)
         self._fitness = EligibilityChecker(node, self._storage)
         self._error: Unfit | OSError | None = None
         """Why the latest decision could not be carried out."""
@@ -136,7 +136,7 @@ class Supervisor:
         trouble = self._trouble(shutdown)
         pending = self._succession.pending()
         members = node.group.facts()
-        lock = self._custody.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
+        lock = self._lock_manager.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
         return Facts(
             role=self._role.facts(),
             now_s=boottime_s(),
@@ -167,7 +167,7 @@ class Supervisor:
             return trouble
         if (
             BackgroundTask.TAKE_LOCK in self._tasks.busy
-            and self._fitness.timeout_s != self._custody.timeout_s
+            and self._fitness.timeout_s != self._lock_manager.timeout_s
         ):
             return EligibilityProblem("the timeout of the fence has changed")
         return None
@@ -186,7 +186,7 @@ class Supervisor:
         """Apply the decision. If that fails while the service is running, the next decision stops it."""
         self._note_kill()
         self._error = None
-        for renewals in (self._role.renewals, self._custody.renewals):
+        for renewals in (self._role.renewals, self._lock_manager.renewals):
             set_deadline(renewals, applies=decision.timers.has_deadline)
         try:
             self._timers.set(decision.timers)
@@ -205,8 +205,8 @@ class Supervisor:
 
     def _note_kill(self) -> None:
         removal = self._node.group.removal
-        if removal is not None and removal.has_killed and not self._custody.has_killed:
-            self._custody.has_killed = True
+        if removal is not None and removal.has_killed and not self._lock_manager.has_killed:
+            self._lock_manager.has_killed = True
             self._kill_log.record(monotonic())
 
     def _answer(self, decision: Decision) -> None:
@@ -221,7 +221,7 @@ class Supervisor:
 
     def _task_of(self, kind: BackgroundTask) -> Task:
         role = self._role
-        custody = self._custody
+        lock_manager = self._lock_manager
         ended = self._state.stopping.ended
         match kind:
             case BackgroundTask.STAND:
@@ -231,14 +231,14 @@ class Supervisor:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))
             case BackgroundTask.TAKE_LOCK:
-                return custody.taking(role.held.job.role, self._fitness.timeout_s)
+                return lock_manager.taking(role.held.job.role, self._fitness.timeout_s)
             case BackgroundTask.RESUME_LOCK:
-                return custody.resuming()
+                return lock_manager.resuming()
             case BackgroundTask.RESTORE_LEASE:
-                return custody.restoring_lease()
+                return lock_manager.restoring_lease()
             case BackgroundTask.READ_PIN:
-                assert custody.renewals is not None
-                return self._publisher.reading_pin(role.held.job.role, custody.renewals.held)
+                assert lock_manager.renewals is not None
+                return self._publisher.reading_pin(role.held.job.role, lock_manager.renewals.held)
             case BackgroundTask.REGAIN_ROLE:
                 return role.regaining()
             case BackgroundTask.PROLONG:
@@ -250,14 +250,14 @@ class Supervisor:
             case BackgroundTask.DROP_ROLE:
                 return role.dropping(ended, to_pause=ended == FOR_PAUSE)
             case BackgroundTask.RELEASE_LOCK:
-                return custody.releasing(is_for_new_line=ended == FOR_NEW_LINE)
+                return lock_manager.releasing(is_for_new_line=ended == FOR_NEW_LINE)
             case BackgroundTask.FREE_LOCKS:
-                return custody.freeing(self._publisher.withdraw_earlier_note)
+                return lock_manager.freeing(self._publisher.withdraw_earlier_note)
             case BackgroundTask.RELEASE_ROLE:
                 return role.releasing(ended, to_pause=ended == FOR_PAUSE)
             case BackgroundTask.AWAIT_POLITY:
-                return custody.awaiting_polity()
+                return lock_manager.awaiting_polity()
             case BackgroundTask.AWAIT_UNPIN:
-                return custody.awaiting_unpin()
+                return lock_manager.awaiting_unpin()
             case unknown:
                 assert_never(unknown)

@@ -16,19 +16,19 @@ from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 
 
 class ServiceRun(Frontend, RunWork):
     """Acts as both the `Frontend` and the `RunWork` of a supervisor's `Run`."""
 
-    def __init__(self, node: NodeParts, reporter: Reporter, custody: WorkLockManager) -> None:
+    def __init__(self, node: NodeParts, reporter: Reporter, lock_manager: WorkLockManager) -> None:
         super().__init__()
         self.news = ""
         self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)
         self._wake = node.waker.wake
-        self._custody = custody
+        self._lock_manager = lock_manager
 
     def acquire(self, stop: Stop) -> HeldRole | None:
         """Wait for the role. Returns None at `stop`. Raises PolityError if waiting cannot help."""
@@ -50,7 +50,7 @@ class ServiceRun(Frontend, RunWork):
 
         Otherwise the node would release the role after an election with an unknown outcome.
         """
-        self._custody.check_may_stand(session, job.role)
+        self._lock_manager.check_may_stand(session, job.role)
         if not session.has_agent:  # hook nodes get no disk pins, and their queries are slow
             return
         with suppress(NotFounded):
@@ -60,7 +60,7 @@ class ServiceRun(Frontend, RunWork):
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         if disk_pins.is_request(given):
-            self._custody.pin_on_request(session, seat, given)
+            self._lock_manager.pin_on_request(session, seat, given)
 
     def advise(self, text: str) -> None:
         """Log the advice without setting `news`, which `polity service add` reads as being a standby."""

@@ -6,19 +6,19 @@ from math import inf
 from polity_cli.errors import Unfit
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
-from polity_cli.units.supervisor.custody import WorkLockManager
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import Timers
 from polity_cli.units.supervisor.rules.facts import TimerFacts
+from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 
 _WATCHDOG_LATE_SHARE = 0.05
 """The fraction of the lease for which systemd waits for polity to act on a deadline itself."""
 
 
 class TimerSetter:
-    def __init__(self, node: NodeParts, custody: WorkLockManager) -> None:
+    def __init__(self, node: NodeParts, lock_manager: WorkLockManager) -> None:
         self._node = node
-        self._custody = custody
+        self._lock_manager = lock_manager
         self._armed = node.armed_fence()
         self._wanted: Timers | None = None
         self._systemd_s: float | None = None
@@ -59,13 +59,13 @@ class TimerSetter:
         if deadline_s == inf:
             self._disarm()
         elif self._armed is not None:
-            self._armed.extend(self._custody.cover(deadline_s))
+            self._armed.extend(self._lock_manager.cover(deadline_s))
         elif may_arm:
             self._arm(deadline_s)
 
     def _arm(self, deadline_s: float) -> None:
         try:
-            self._node.fence.arm(self._custody.cover(deadline_s))
+            self._node.fence.arm(self._lock_manager.cover(deadline_s))
         except (Unfit, OSError) as error:
             self._disarm()
             self._failed_arms += 1

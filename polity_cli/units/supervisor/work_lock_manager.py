@@ -208,12 +208,12 @@ class WorkLockManager:
         assert self.renewals is not None
         held = self.renewals.held
         # The role may keep its term, so only the lock's log can record a changed definition.
-        reason = self._last_words(reasons.CHANGED if is_for_new_line else reasons.WORK_GONE)
+        reason = self._release_reason(reasons.CHANGED if is_for_new_line else reasons.WORK_GONE)
         return self._giving_back(lambda: self._lock.give_back(held, reason))
 
     def freeing(self, afterwards: Callable[[], None]) -> Task:
         """Free whichever locks this node has, except a pinned one."""
-        reason = self._last_words(reasons.WORK_GONE)
+        reason = self._release_reason(reasons.WORK_GONE)
 
         def free() -> str | None:
             kept = self._lock.clear(reason)
@@ -258,7 +258,7 @@ class WorkLockManager:
 
         return Task(is_found, on_result)
 
-    def _last_words(self, usual: str) -> str:
+    def _release_reason(self, usual: str) -> str:
         return reasons.WORK_KILLED if self.has_killed else usual
 
     def _giving_back(self, give_back: Callable[[], str | None]) -> Task:
