@@ -39,31 +39,31 @@ _EXPLAINED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
 
 def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list[Problem]:
     """Add the mirror to the row of a service, and return all problems of that service."""
-    halves = sorted((found for found in facts.reported if has_mirror(found.work)), key=_rank)
-    if not halves:
+    replicas = sorted((found for found in facts.reported if has_mirror(found.work)), key=_rank)
+    if not replicas:
         return problems
-    row.mirror = _row_of(halves)
+    row.mirror = _row_of(replicas)
     is_down = row.state in (ServiceState.DOWN, ServiceState.IDLE, ServiceState.CRASHING)
     is_blocked_already = any(problem.kind == ProblemKind.BLOCKED for problem in problems)
-    if is_down and not is_blocked_already and all(found.work.mirror_obstacle for found in halves):
+    if is_down and not is_blocked_already and all(found.work.mirror_obstacle for found in replicas):
         problems = [problem for problem in problems if problem.kind not in _EXPLAINED]
-        problems.append(_blocked(facts.role, halves))
-    if problem := _degraded(facts.role, row.mirror, halves):
+        problems.append(_blocked(facts.role, replicas))
+    if problem := _degraded(facts.role, row.mirror, replicas):
         # The advice for an unfit node would only lead back here.
-        stale = {found.node for found in halves if found.work.why == found.work.mirror_obstacle != ""}
+        stale = {found.node for found in replicas if found.work.why == found.work.mirror_obstacle != ""}
         problems = [other for other in problems if other.kind != ProblemKind.UNFIT or other.node not in stale]
         problems.append(problem)
     return problems
 
 
-def _rank(half: Reported) -> int:
+def _rank(replica: Reported) -> int:
     states: list[str] = list(MirrorState)
-    return states.index(half.work.mirror_state) if half.work.mirror_state in states else len(states)
+    return states.index(replica.work.mirror_state) if replica.work.mirror_state in states else len(states)
 
 
-def _row_of(halves: Sequence[Reported]) -> Mirror:
-    work = halves[0].work
-    marked = max((found.work for found in halves), key=lambda work: (work.only_copy_at, work.only_copy_on))
+def _row_of(replicas: Sequence[Reported]) -> Mirror:
+    work = replicas[0].work
+    marked = max((found.work for found in replicas), key=lambda work: (work.only_copy_at, work.only_copy_on))
     return Mirror(
         resource=work.mirror,
         state=work.mirror_state,
@@ -73,26 +73,28 @@ def _row_of(halves: Sequence[Reported]) -> Mirror:
     )
 
 
-def _blocked(role: str, halves: Sequence[Reported]) -> Problem:
-    causes = "; ".join(f"{node} cannot start it, because {work.mirror_obstacle}" for node, work, *_ in halves)
+def _blocked(role: str, replicas: Sequence[Reported]) -> Problem:
+    causes = "; ".join(
+        f"{node} cannot start it, because {work.mirror_obstacle}" for node, work, *_ in replicas
+    )
     hint = (
         f"{role} will start when the node with the latest data is back. If that data is lost, run `polity "
         f"service accept-loss {shell_word(role)}` on the remaining DRBD node for instructions"
     )
-    for node, work, *_ in halves:
+    for node, work, *_ in replicas:
         if work.only_copy_on == node and work.mirror_state == MirrorState.DISCONNECTED:
             hint = (
                 f"{role} will start when both DRBD nodes are connected. If the other node is lost, run "
                 f"`polity service accept-loss {shell_word(role)}` on {node} for instructions"
             )
-    if unconfirmed := _unconfirmed_node(halves):
+    if unconfirmed := _unconfirmed_node(replicas):
         hint = _confirmation_hint(role, unconfirmed)
     return Problem(Level.ERROR, ProblemKind.BLOCKED, role, f"{role} is blocked: {causes}", hint)
 
 
-def _unconfirmed_node(halves: Sequence[Reported]) -> str:
+def _unconfirmed_node(replicas: Sequence[Reported]) -> str:
     """Return the node that should have the only current copy but has another disk attached, or ""."""
-    for node, work, *_ in halves:
+    for node, work, *_ in replicas:
         has_disk = work.mirror_state not in (MirrorState.DOWN, MirrorState.DISKLESS)
         if has_disk and disk_match(node, work) == DiskMatch.UNCONFIRMED:
             return node
@@ -106,8 +108,8 @@ def _confirmation_hint(role: str, node: str) -> str:
     )
 
 
-def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem | None:
-    if len({found.work.mirror for found in halves}) > 1:
+def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Problem | None:
+    if len({found.work.mirror for found in replicas}) > 1:
         text = (
             f"the nodes of {role} use different DRBD resource names, so the service could start with stale "
             "data"
@@ -115,17 +117,18 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
         hint = "use the same DRBD resource name on both nodes"
         return Problem(Level.ERROR, ProblemKind.DEGRADED_MIRROR, role, text, hint)
     level = Level.ERROR if mirror.state == MirrorState.FROZEN else Level.WARNING
-    if node := _unconfirmed_node(halves):
+    if node := _unconfirmed_node(replicas):
         text = (
             f"the mirror {mirror.resource} of {role} cannot fail over: the disk in {node} does not match "
             "the one recorded as having the latest data"
         )
         return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
     if mirror.state not in _WORDS:
-        return _out_of_sync(role, mirror.resource, halves)
+        return _out_of_sync(role, mirror.resource, replicas)
     words, hint = _WORDS[mirror.state]
     text = (
-        f"the mirror {mirror.resource} of {role} {words.format(node=halves[0].node, percent=mirror.percent)}"
+        f"the mirror {mirror.resource} of {role} "
+        f"{words.format(node=replicas[0].node, percent=mirror.percent)}"
     )
     if mirror.only_copy_on:
         text += f". The only up-to-date copy is on {mirror.only_copy_on}"
@@ -135,8 +138,8 @@ def _degraded(role: str, mirror: Mirror, halves: Sequence[Reported]) -> Problem 
     return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, hint)
 
 
-def _out_of_sync(role: str, resource: str, halves: Sequence[Reported]) -> Problem | None:
-    text = out_of_sync_warning(found.work for found in halves)
+def _out_of_sync(role: str, resource: str, replicas: Sequence[Reported]) -> Problem | None:
+    text = out_of_sync_warning(found.work for found in replicas)
     if not text:
         return None
     hint = (

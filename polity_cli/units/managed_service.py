@@ -187,7 +187,7 @@ class ManagedService(NamedTuple):
         return _services_with_file(_SUPERVISOR)
 
     @staticmethod
-    def half_removed() -> list["ManagedService"]:
+    def partly_removed() -> list["ManagedService"]:
         """Return the ties that have a tombstone."""
         return _services_with_file(_TOMBSTONE)
 

@@ -33,12 +33,12 @@ class Mirror(PostgreSQL):
     def set_up(self) -> None:
         self.site.on_both(lambda machine: machine.do("polity join 10.0.0.3 --vote --timeout 500"))
         self.site.polity("voters sync --timeout 100")
-        self.site.on_both(lambda machine: self.make_half(machine, machine.name))
+        self.site.on_both(lambda machine: self.make_replica(machine, machine.name))
         for machine in self.site.machines:
             self.follow("Set it up", machine)
         self.start_client()
 
-    def make_half(self, machine: Machine, prompt: str) -> None:
+    def make_replica(self, machine: Machine, prompt: str) -> None:
         section = self.section("Make the mirror")
         machine.do(f"test ! -d {DATA}-15.old || mv {DATA}-15.old {DATA}/15")
         resource = section.partition("```text\n")[2].partition("```")[0]
@@ -321,7 +321,7 @@ def new_server(trial: Mirror) -> None:
     new.install(trial.site.folder / "current.deb")
     new.make_serf_patient()
     new.do(f"echo {trial.site.key} | polity join 10.0.0.3 --timeout 500")
-    trial.make_half(new, "db2")
+    trial.make_replica(new, "db2")
     trial.follow("Set it up", new)
     assert trial.server() == server, "the server was restarted"
 

@@ -19,9 +19,9 @@ _SEVERAL_CHECKS_S = 20
 class Volumes(Mirror):
     """The mirror recipe on logical volumes, which can grow and be replaced under another name."""
 
-    def make_half(self, machine: Machine, prompt: str) -> None:
+    def make_replica(self, machine: Machine, prompt: str) -> None:
         machine.do("vgcreate vg /dev/vdc; lvcreate --yes --size 160M --name r0 vg")
-        super().make_half(machine, prompt)
+        super().make_replica(machine, prompt)
 
     def adapted(self, line: str) -> str:
         if line.startswith("apt-get"):  # the image has the packages, and apt is slow to find that out

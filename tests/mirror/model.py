@@ -56,8 +56,8 @@ class World(NamedTuple):
         return self._replace(pair=self.pair._replace(own=self.pair.own.showing(**fields)))
 
     @property
-    def half(self):
-        return self.pair.own.half
+    def replica(self):
+        return self.pair.own.replica
 
 
 # The mark. Planted bugs replace these functions, or the rules.
@@ -80,7 +80,7 @@ def rescued(world):
 def thawed(world):
     """End the work, and only then let frozen writes complete."""
     pair = drbd.resume(world.pair)
-    if rules.must_disconnect(world.half):
+    if rules.must_disconnect(world.replica):
         pair = drbd.disconnect(pair)
     return world.with_own(is_working=False)._replace(pair=drbd.demote(pair))
 
@@ -93,35 +93,35 @@ def _sent(world, call, value):
 
 
 def _keeper_steps(world):
-    node, half, call = world.own, world.half, world.own.keeper
+    node, replica, call = world.own, world.replica, world.own.keeper
     idle = world.with_own(keeper=None)
-    if half.link is MirrorLink.DOWN:
+    if replica.link is MirrorLink.DOWN:
         return
     if call is None:
         yield "reads the mark", world.with_own(keeper=Call("observe", node.current, is_latest=True))
-        if half.is_primary:
+        if replica.is_primary:
             yield "stops", thawed(world)
     elif call.step == "observe":
-        value = rules.next_mark(call.value, half, is_working=node.is_working)
+        value = rules.next_mark(call.value, replica, is_working=node.is_working)
         yield f"observes, and sends {value}", _sent(idle, call, value)
         if value is Current.QUESTIONED and call.is_latest:
             yield "asks", written(idle, value).knowing(has_asked=True)
-        if rules.is_answered(call.value, half):
+        if rules.is_answered(call.value, replica):
             yield "has its answer", idle.knowing(was_proven=True)
-        discards = rules.must_discard(call.value, half, PeerCopy.CURRENT)
+        discards = rules.must_discard(call.value, replica, PeerCopy.CURRENT)
         yield "connects", idle._replace(pair=drbd.connect(world.pair, discards=discards))
-        if rules.may_promote(call.value, half) and not half.is_primary:
+        if rules.may_promote(call.value, replica) and not replica.is_primary:
             yield "decides to start", world.with_own(keeper=Call("promote", call.value))
     elif call.step == "promote":
         yield "gives up", idle
         pair = drbd.promote(world.pair, force=call.value is Current.ACCEPTED)
         yield "promotes", world.with_own(keeper=Call("start"))._replace(pair=pair)
-        if drbd.asks_before_promotion(half) and node.handler is None:
+        if drbd.asks_before_promotion(replica) and node.handler is None:
             yield "has DRBD ask", world.with_own(handler=Call("read"))
-    elif not rules.may_promote(node.current, half):
+    elif not rules.may_promote(node.current, replica):
         yield "gives up", idle
     else:
-        value = rules.next_mark(node.current, half, is_working=True)
+        value = rules.next_mark(node.current, replica, is_working=True)
         yield "starts", (written(idle, value) if value else idle).with_own(is_working=True)
 
 
@@ -138,7 +138,7 @@ def _handler_steps(world):
         yield "handler begins again", world.with_own(handler=Call("read"))
     elif call.step == "write":
         yield "handler wins", written(world, Current.OWN).with_own(handler=Call("exit"))
-    elif rules.may_work_alone(call.value, world.half):
+    elif rules.may_work_alone(call.value, world.replica):
         waiting = world.with_own(handler=Call("write", is_latest=True))
         yield "handler sends", _sent(waiting, call, Current.OWN)
     else:
@@ -151,7 +151,7 @@ def _drbd_steps(world):
     for step in (drbd.attach, drbd.finish_resync):
         yield step.__name__, world._replace(pair=step(world.pair))
     if pair := drbd.time_out(world.pair):
-        handler = Call("read") if pair.own.half.is_frozen else None
+        handler = Call("read") if pair.own.replica.is_frozen else None
         yield "times out", world._replace(pair=pair).with_own(handler=handler)
     if pair := drbd.handshake(world.pair):  # DRBD ignores the handlers of an earlier connection
         nodes = (node._replace(handler=None) for node in (world.own, world.other))
@@ -165,13 +165,17 @@ def _faults(world):
     dead = world.with_own(is_working=False, keeper=None, handler=None)
     yield "crashes", dead._replace(pair=drbd.crash(pair))
     is_marked = world.own.current is Current.OWN and Current.BOTH not in world.own.in_flight
-    thaws_peer = pair.other.half.is_primary and not world.half.is_primary
+    thaws_peer = pair.other.replica.is_primary and not world.replica.is_primary
     if (is_marked and not thaws_peer) or (pair.other.has_all and not pair.other.stored):
         yield "loses its disk", world._replace(pair=drbd.fail_disk(pair))
     is_at_rest = not any(node.keeper or node.handler for node in (world.own, world.other))
-    if is_at_rest and world.half.is_connected == pair.other.half.is_connected == pair.is_linked:
+    if is_at_rest and world.replica.is_connected == pair.other.replica.is_connected == pair.is_linked:
         yield "is rescued", rescued(world)
-        if world.half.is_usable and not world.half.is_primary and pair.other.half.link is MirrorLink.DOWN:
+        if (
+            world.replica.is_usable
+            and not world.replica.is_primary
+            and pair.other.replica.link is MirrorLink.DOWN
+        ):
             yield "accepts the loss", written(world._replace(pair=drbd.forgive(pair)), Current.ACCEPTED)
 
 

@@ -144,7 +144,7 @@ class Mirrored(ServiceSimulation):
     def _status(self):
         if self._has_trouble(DiskWork.NO_STATUS):
             raise Unfit("the state of DRBD cannot be read")
-        return kernel.status_text(self._half(current().node))
+        return kernel.status_text(self._replica(current().node))
 
     def _save_note(self, note):
         if self._has_trouble(DiskWork.NO_NOTE):
@@ -199,12 +199,12 @@ class Mirrored(ServiceSimulation):
     def _seen_by(self, node):
         return self.pair if node == "n0" else self.pair.swapped()
 
-    def _half(self, node):
-        return self._seen_by(node).own.half
+    def _replica(self, node):
+        return self._seen_by(node).own.replica
 
     def _is_frozen(self, mount):
         return any(
-            self._half(node).is_frozen for node in _NODES if mount in self._machines[node].systemd.mounts
+            self._replica(node).is_frozen for node in _NODES if mount in self._machines[node].systemd.mounts
         )
 
     def _do(self, node, step):
@@ -216,8 +216,8 @@ class Mirrored(ServiceSimulation):
             return False
         if after is None:
             return False
-        if after.own.half != self._half(node):
-            self.environment.tell(node, f"DRBD shows {after.own.half}")
+        if after.own.replica != self._replica(node):
+            self.environment.tell(node, f"DRBD shows {after.own.replica}")
         self.pair = after if node == "n0" else after.swapped()
         return True
 
@@ -236,8 +236,8 @@ class Mirrored(ServiceSimulation):
             self._later(_TICK_S, self._tick)
 
     def _tick_on(self, node, now_s):
-        is_overdue = now_s >= self._linked_s + _TIME_OUT_S[self._half(node).is_primary]
-        if is_overdue and self._do(node, kernel.time_out) and self._half(node).is_frozen:
+        is_overdue = now_s >= self._linked_s + _TIME_OUT_S[self._replica(node).is_primary]
+        if is_overdue and self._do(node, kernel.time_out) and self._replica(node).is_frozen:
             self._call_handler(node)
         if self._cut_after_resync_s and self._do(node, kernel.lose_last_packet):
             self._cut_until_s = now_s + self._cut_after_resync_s
@@ -245,7 +245,7 @@ class Mirrored(ServiceSimulation):
         if now_s >= max(self.connected_s, self._attached_s) + _RESYNC_S:
             self._do(node, kernel.finish_resync)
         service = self._machines[node].services[-1]
-        service.stop_s = 15.0 if self._half(node).is_frozen else self.script.habits.stop_s
+        service.stop_s = 15.0 if self._replica(node).is_frozen else self.script.habits.stop_s
         if service.main_pid and self._do(node, kernel.write):
             self.writes.append((node, now_s))
 
@@ -277,7 +277,7 @@ class Mirrored(ServiceSimulation):
             self.accuse(f"R5: {node} attaches its disk while it is drained")
         if verb == "attach":
             self.disks[node].move_metadata()
-        if verb == "primary" and kernel.asks_before_promotion(self._half(node)):
+        if verb == "primary" and kernel.asks_before_promotion(self._replica(node)):
             process = self._call_handler(node)
             while not process.is_over:
                 current().sleep(0.05)
@@ -334,7 +334,7 @@ class Mirrored(ServiceSimulation):
                 self._do(node, kernel.disconnect)
             case Fault.LAST_PACKET:
                 self._cut_after_resync_s = float(incident.to[0])
-            case Fault.DISK if self.pair.is_linked and self._half(node).is_in_sync:
+            case Fault.DISK if self.pair.is_linked and self._replica(node).is_in_sync:
                 self._do(node, kernel.fail_disk)
             case Fault.NEW_DISK:
                 self.disks[node].replace()
@@ -352,7 +352,7 @@ class Mirrored(ServiceSimulation):
         disk = self.disks[node]
         match incident.kind:
             case DiskWork.REPLACE:
-                if self.pair.is_linked and self._half(node).is_in_sync and self.marked == "(both)":
+                if self.pair.is_linked and self._replica(node).is_in_sync and self.marked == "(both)":
                     self._do(node, kernel.fail_disk)
                     self._later(float(incident.to[0]), self._attach_new_disk, node)
             case DiskWork.RENAME:
@@ -394,8 +394,8 @@ class Mirrored(ServiceSimulation):
         super()._finish()
 
         def is_whole():
-            half = self._half("n0")
-            return half.link is MirrorLink.CONNECTED and half.is_in_sync and self.marked == "(both)"
+            replica = self._replica("n0")
+            return replica.link is MirrorLink.CONNECTED and replica.is_in_sync and self.marked == "(both)"
 
         self._net.run(self._net.now_s + 60, done=is_whole)
         if not is_whole():
@@ -416,17 +416,17 @@ def draw(seed):
         at_s = rng.uniform(3.0, 50.0)
         lasts_s = rng.choice((1.5, 7.0, 20.0))
         end_s = at_s + lasts_s
-        half = rng.choice(_NODES)
-        node = rng.choice((HOLDER, half, "n2"))
+        replica = rng.choice(_NODES)
+        node = rng.choice((HOLDER, replica, "n2"))
         link = Incident(at_s, "all", Fault.LINK, (str(lasts_s),))
         choices = (
             [link],
-            [link, Incident(at_s, half, Kind.PART, (half,)), Incident(end_s, "all", Kind.CLEAR)],
+            [link, Incident(at_s, replica, Kind.PART, (replica,)), Incident(end_s, "all", Kind.CLEAR)],
             [Incident(at_s, node, Kind.CRASH, (str(lasts_s),))],
             [Incident(at_s, node, Kind.PAUSE, (str(lasts_s),))],
-            [Incident(at_s, half, Fault.DISK), Incident(end_s, half, Kind.CRASH, ("2",))],
-            [Incident(at_s, half, Fault.LEAVE), link._replace(kind=Fault.LAST_PACKET)],
-            [Incident(at_s, "n2", Kind.TRANSFER, (half,))],
+            [Incident(at_s, replica, Fault.DISK), Incident(end_s, replica, Kind.CRASH, ("2",))],
+            [Incident(at_s, replica, Fault.LEAVE), link._replace(kind=Fault.LAST_PACKET)],
+            [Incident(at_s, "n2", Kind.TRANSFER, (replica,))],
             [Incident(at_s, HOLDER, rng.choice((Kind.KILL_RUNNER, Act.FAIL, Care.RELOAD)), ("5",))],
         )
         incidents += rng.choice(choices)

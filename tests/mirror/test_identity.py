@@ -69,12 +69,12 @@ def test_a_grown_disk_that_was_larger_than_its_peer_is_found_by_its_recorded_siz
 def test_a_mismatched_or_unknown_id_neither_discards_nor_starts_nor_repairs(node, recorded, attached):
     tenure = Tenure(3, Copy(node, recorded).holder, marked_claim(bytes(8), marks._BY_RULE))
     current = marks.Mark("mark", tenure).seen_by(Copy(node, attached))
-    half = ReplicaState(MirrorLink.STANDALONE, DiskState.UP_TO_DATE, was_proven=True)
+    replica = ReplicaState(MirrorLink.STANDALONE, DiskState.UP_TO_DATE, was_proven=True)
     assert current is Current.UNCONFIRMED
-    assert not rules.must_discard(current, half, PeerCopy.CURRENT)
-    assert not rules.may_promote(current, half)
-    assert rules.must_keep_apart(current, half, PeerCopy.UNKNOWN)
-    assert rules.next_mark(current, half._replace(is_primary=True), is_working=True) is None
+    assert not rules.must_discard(current, replica, PeerCopy.CURRENT)
+    assert not rules.may_promote(current, replica)
+    assert rules.must_keep_apart(current, replica, PeerCopy.UNKNOWN)
+    assert rules.next_mark(current, replica._replace(is_primary=True), is_working=True) is None
 
 
 @pytest.mark.parametrize(

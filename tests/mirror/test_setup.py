@@ -14,7 +14,7 @@ from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup import disk_fence
-from polity_cli.units.setup.mirrors import check_name, check_new_half, forget_former
+from polity_cli.units.setup.mirrors import check_name, check_new_replica, forget_former
 from polity_cli.units.storage import devices, registry
 from polity_cli.units.storage.mirror import drbd, handler, identity, keeper, marks
 from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
@@ -96,13 +96,13 @@ def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkey
     tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
     monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
     with pytest.raises(Unfit, match="would stop the service on db1"):
-        check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+        check_new_replica(SimpleNamespace(node="db1"), mirror().resource())
     texts["status"] = STATUS.replace("Primary/Secondary", "Secondary/Primary")
-    check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+    check_new_replica(SimpleNamespace(node="db1"), mirror().resource())
     texts["status"] = STATUS.replace("SyncSource", "StandAlone")
-    check_new_half(SimpleNamespace(node="db2"), mirror().resource())
+    check_new_replica(SimpleNamespace(node="db2"), mirror().resource())
     with pytest.raises(Unfit, match="could overwrite the copy on db1"):
-        check_new_half(SimpleNamespace(node="db1"), mirror().resource())
+        check_new_replica(SimpleNamespace(node="db1"), mirror().resource())
 
 
 def test_a_proof_ends_with_the_tie(texts, monkeypatch, tmp_path):

@@ -26,9 +26,9 @@ ALONE = ReplicaState(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
 WHOLE = ReplicaState(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
 
 
-def report(phase, half, current, **options):
+def report(phase, replica, current, **options):
     marked = () if current is Current.BOTH else ("db1", NOW - 60)
-    fields = fields_of(MirrorView("r0", half, current, *marked), **options)
+    fields = fields_of(MirrorView("r0", replica, current, *marked), **options)
     why = fields["mirror_obstacle"]
     return WorkReport(
         "web", "service", "tie", fence="disk", phase=phase, why=why, seat="web", term=1, **fields
@@ -48,15 +48,15 @@ def test_a_whole_mirror_is_no_problem():
 
 
 @pytest.mark.parametrize(
-    ("half", "words", "ratio"),
+    ("replica", "words", "ratio"),
     [
         (ALONE, "is degraded", 0),
         (WHOLE._replace(peer_disk=DISKLESS), "has a disk only on db1", 0),
         (WHOLE._replace(peer_disk=INCONSISTENT, synced_percent=40), "40% done", 0.4),
     ],
 )
-def test_a_mirror_with_one_current_copy_is_a_warning(half, words, ratio):
-    holder = report("up", half, Current.OWN)
+def test_a_mirror_with_one_current_copy_is_a_warning(replica, words, ratio):
+    holder = report("up", replica, Current.OWN)
     work = judged(service(held("db1")), db1=holder)
     (problem,) = work.problems
     assert (problem.level, problem.kind) == ("warning", "degraded_mirror")

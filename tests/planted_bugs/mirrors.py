@@ -21,8 +21,8 @@ _ISOLATED = (_CUT, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(16.0, "all"
 def _misread(patch, rule, true, taken_for):
     shipped = getattr(rules, rule)
 
-    def misled(current, half, **facts):
-        return shipped(taken_for if current is true else current, half, **facts)
+    def misled(current, replica, **facts):
+        return shipped(taken_for if current is true else current, replica, **facts)
 
     patch.setattr(rules, rule, misled)
 
@@ -60,9 +60,9 @@ def a_late_release_demands_no_term(patch):
 def a_disk_that_is_only_consistent_works_alone(patch):
     shipped = rules.may_work_alone
 
-    def may_work_alone(current, half):
-        trusted = half._replace(disk=pair.UP_TO_DATE, was_proven=True)
-        return shipped(current, trusted if half.disk is pair.CONSISTENT else half)
+    def may_work_alone(current, replica):
+        trusted = replica._replace(disk=pair.UP_TO_DATE, was_proven=True)
+        return shipped(current, trusted if replica.disk is pair.CONSISTENT else replica)
 
     patch.setattr(rules, "may_work_alone", may_work_alone)
 
@@ -88,28 +88,28 @@ def a_failed_handshake_proves_a_copy(patch):
     ),
 )
 def the_end_of_a_resync_proves_a_copy(patch):
-    patch.setattr(rules, "needs_answer", lambda half: False)
+    patch.setattr(rules, "needs_answer", lambda replica: False)
 
 
 @bug(MirrorModel(("leave", "lose_last_packet")))
 def a_primary_answers_without_a_look_at_its_peer(patch):
     shipped = rules.next_mark
 
-    def next_mark(current, half, **facts):
-        is_asked = current is Current.QUESTIONED and half.is_primary
-        return Current.BOTH if is_asked else shipped(current, half, **facts)
+    def next_mark(current, replica, **facts):
+        is_asked = current is Current.QUESTIONED and replica.is_primary
+        return Current.BOTH if is_asked else shipped(current, replica, **facts)
 
     patch.setattr(rules, "next_mark", next_mark)
 
 
 @bug(MirrorModel(("cut", "loses its disk")))
 def a_diskless_half_thaws_its_stale_peer(patch):
-    patch.setattr(rules, "must_disconnect", lambda half: False)
+    patch.setattr(rules, "must_disconnect", lambda replica: False)
 
 
 @bug(MirrorModel(("leave", "loses its disk")))
 def only_the_handler_checks_a_promotion(patch):
-    patch.setattr(rules, "may_promote", lambda current, half: half.is_up_to_date)
+    patch.setattr(rules, "may_promote", lambda current, replica: replica.is_up_to_date)
 
 
 @bug(MirrorModel(("cut", "is rescued")))
@@ -119,7 +119,7 @@ def a_forgotten_mark_counts_as_released(patch):
 
 @bug(MirrorModel(("cut",)))
 def any_secondary_discards_its_data(patch):
-    patch.setattr(rules, "must_discard", lambda current, half, peer_copy: not half.is_primary)
+    patch.setattr(rules, "must_discard", lambda current, replica, peer_copy: not replica.is_primary)
 
 
 @bug(MirrorRuns(_ISOLATED, "R2"))

@@ -52,23 +52,23 @@ def check_name(role: str, resource: str, services: Mapping[str, Mapping[str, Wor
                 )
 
 
-def check_new_half(session: Session, resource: Resource) -> None:
+def check_new_replica(session: Session, resource: Resource) -> None:
     """Raise Unfit if the mark would overwrite or demote this half. Raises PolityError.
 
     The mark outlasts the ties, so this half may have been in use since it was written.
     """
     mark = marks.read(session, resource.name)
-    half = drbd.observe(resource.minor)
-    if mark.node in ("", session.node) or half.disk is DiskState.INCONSISTENT:
+    replica = drbd.observe(resource.minor)
+    if mark.node in ("", session.node) or replica.disk is DiskState.INCONSISTENT:
         return
     known = f"{mark.node} is recorded as having the only up-to-date copy of {resource.name}"
-    if not half.sees_peer_disk:
+    if not replica.sees_peer_disk:
         raise Unfit(
             f"refusing to add the service: {known}, so polity could overwrite the copy on {session.node}",
             hint="first connect both DRBD nodes, with their disks attached; /proc/drbd should show "
             "cs:Connected",
         )
-    if half.is_primary:
+    if replica.is_primary:
         raise Unfit(
             f"refusing to add the service: {known}, so polity would stop the service on {session.node}",
             hint=f"when you can afford downtime, run `drbdadm secondary {resource.name}` here, and then "
@@ -96,10 +96,10 @@ class Loss(NamedTuple):
 def find_loss(session: Session, role: str, resource: Resource, deadline: Deadline) -> Loss | None:
     """Return None if this node's copy can start without a loss. Raises PolityError if it cannot at all."""
     mark = marks.read(session, resource.name)
-    half = drbd.observe(resource.minor)._replace(was_proven=handler.was_proven(resource.name))
-    if not half.is_usable:
+    replica = drbd.observe(resource.minor)._replace(was_proven=handler.was_proven(resource.name))
+    if not replica.is_usable:
         raise Unfit(
-            f"{session.node} has no complete copy of {resource.name}: its disk is {half.disk}",
+            f"{session.node} has no complete copy of {resource.name}: its disk is {replica.disk}",
             hint="bring back the node or disk with the latest data. If it is lost, run this command on the "
             "other node, or make a new mirror and restore a backup",
         )
@@ -109,7 +109,7 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
         raise Unfit(
             f"the disk of {resource.name} cannot be read: {error}", hint="see `journalctl -k`"
         ) from None
-    if rules.may_promote(mark.seen_by(copy), half):
+    if rules.may_promote(mark.seen_by(copy), replica):
         return None
     lock = lock_of(session.name_of(role, deadline=deadline))
     worker = node_with_work(session, lock, session.tenure_of(lock, deadline=deadline), deadline)

@@ -47,7 +47,7 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
         mirrors.check_name(role, resource.name, services)
         before = service.definition()
         if (before.fence, before.disk_layers) != (definition.fence, definition.disk_layers):
-            mirrors.check_new_half(session, resource)
+            mirrors.check_new_replica(session, resource)
     own = _report_of(role, definition)._replace(account_ids=account_ids(definition))
     warnings = list(check_members(own, services, known))
     if difference := describe_different_ids(role, {**services.get(role, {}), session.node: own}):

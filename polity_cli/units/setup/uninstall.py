@@ -50,7 +50,7 @@ class Target(NamedTuple):
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     """Return the tie of a role or a present member, and the name as systemd spells it. Raises PolityError."""
-    services = dict.fromkeys([*ManagedService.all(), *ManagedService.half_removed()])
+    services = dict.fromkeys([*ManagedService.all(), *ManagedService.partly_removed()])
     targets = [Target.of(service) for service in services]
     target = _meant_by(name, targets)
     if target is None:
@@ -207,7 +207,7 @@ def settle(service: ManagedService, definition: Definition) -> None:
         stopping.await_earlier_stop(service)
         if state_of(service).has_let_go:
             remove(Target.of(service), keeps_running=True)
-    for other in ManagedService.half_removed():
+    for other in ManagedService.partly_removed():
         earlier = Target.of(other).definition
         if other == service or earlier.role == definition.role or earlier.has_any_of(*definition.members):
             if other not in ManagedService.all():

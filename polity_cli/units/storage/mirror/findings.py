@@ -13,25 +13,25 @@ class MirrorView(NamedTuple):
     """A half, and what the mark has last said. `current` is None until the voters have answered."""
 
     resource: str
-    half: ReplicaState
+    replica: ReplicaState
     current: Current | None = None
     only_copy_on: str = ""
     since_at: int = 0
 
     @property
     def may_promote(self) -> bool:
-        return self.current is not None and rules.may_promote(self.current, self.half)
+        return self.current is not None and rules.may_promote(self.current, self.replica)
 
 
 def fields_of(view: MirrorView, *, is_stalled: bool = False) -> dict[str, object]:
     return {
         "mirror": view.resource,
-        "mirror_state": str(MirrorState.FROZEN if is_stalled else _state_of(view.half)),
-        "mirror_percent": 99 if _awaits_proof(view.half) else view.half.synced_percent,
+        "mirror_state": str(MirrorState.FROZEN if is_stalled else _state_of(view.replica)),
+        "mirror_percent": 99 if _awaits_proof(view.replica) else view.replica.synced_percent,
         "mirror_obstacle": "" if view.may_promote else obstacle(view).text,
         "only_copy_on": view.only_copy_on,
         "only_copy_at": view.since_at,
-        "mirror_out_of_sync_kib": view.half.out_of_sync_kib,
+        "mirror_out_of_sync_kib": view.replica.out_of_sync_kib,
         "mirror_disk_match": str(_disk_match(view.current)),
     }
 
@@ -42,20 +42,20 @@ def _disk_match(current: Current | None) -> DiskMatch:
     return DiskMatch.UNCONFIRMED if current is Current.UNCONFIRMED else DiskMatch.NOT_NAMED
 
 
-def _awaits_proof(half: ReplicaState) -> bool:
+def _awaits_proof(replica: ReplicaState) -> bool:
     """Return whether the resync is over, but this half could not yet take over from a dead holder."""
-    return half.is_in_sync and rules.needs_answer(half)
+    return replica.is_in_sync and rules.needs_answer(replica)
 
 
-def _state_of(half: ReplicaState) -> MirrorState:
+def _state_of(replica: ReplicaState) -> MirrorState:
     cases = {
-        MirrorState.DOWN: half.link is MirrorLink.DOWN,
-        MirrorState.DISKLESS: half.disk is DiskState.DISKLESS,
-        MirrorState.DISCONNECTED: not half.is_connected,
-        MirrorState.PEER_DISKLESS: half.peer_disk is DiskState.DISKLESS,
-        MirrorState.IN_SYNC: half.is_in_sync and not _awaits_proof(half),
-        MirrorState.SENDING: half.is_up_to_date and not half.is_peer_up_to_date,
-        MirrorState.RECEIVING: half.is_peer_up_to_date,
+        MirrorState.DOWN: replica.link is MirrorLink.DOWN,
+        MirrorState.DISKLESS: replica.disk is DiskState.DISKLESS,
+        MirrorState.DISCONNECTED: not replica.is_connected,
+        MirrorState.PEER_DISKLESS: replica.peer_disk is DiskState.DISKLESS,
+        MirrorState.IN_SYNC: replica.is_in_sync and not _awaits_proof(replica),
+        MirrorState.SENDING: replica.is_up_to_date and not replica.is_peer_up_to_date,
+        MirrorState.RECEIVING: replica.is_peer_up_to_date,
     }
     return next((state for state, applies in cases.items() if applies), MirrorState.INCOMPLETE)
 
@@ -103,17 +103,17 @@ def stuck_resync(resource: str) -> ServiceProblem:
 
 def _cause(view: MirrorView) -> str:
     name = view.resource
-    half = view.half
+    replica = view.replica
     since = f" since {utc(view.since_at)}" if view.since_at else ""
-    if half.disk is DiskState.DISKLESS:
+    if replica.disk is DiskState.DISKLESS:
         return f"DRBD has no disk for {name}"
     if view.current is Current.UNCONFIRMED:
         return f"its disk does not match the one recorded as having the latest data for {name}"
     if view.current is Current.OTHER:
         return f"{view.only_copy_on} has had the only up-to-date copy of {name}{since}"
-    if not half.is_usable:
+    if not replica.is_usable:
         return f"its copy of {name} is incomplete"
-    if not half.is_proven:
+    if not replica.is_proven:
         return f"its copy of {name} may be stale until the other DRBD node confirms it"
     if view.may_promote:
         return f"{name} is no longer primary"

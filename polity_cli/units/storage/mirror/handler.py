@@ -100,10 +100,10 @@ def win(session: Session, note: Note) -> str:
         return f"{session.node} does not hold the work lock of {note.role}, so it may not write alone"
     copy = Copy(session.node, note.disk_id)
     mark = marks.read(session, note.resource)
-    half = drbd.observe(note.minor)._replace(was_proven=note.was_proven)
-    if half.is_connected:
+    replica = drbd.observe(note.minor)._replace(was_proven=note.was_proven)
+    if replica.is_connected:
         return "the peer is back"
-    if not rules.may_work_alone(mark.seen_by(copy), half):
+    if not rules.may_work_alone(mark.seen_by(copy), replica):
         return "its copy may be stale"
     if mark.seen_by(copy) is Current.UNCONFIRMED:
         copy = copy._replace(disk_id=mark.disk_id)  # only the operator may change the recorded disk

@@ -78,8 +78,10 @@ class MirrorController:
     @property
     def is_stuck(self) -> bool:
         """Whether this primary has been about to start a resync for too long."""
-        half = self.view.half
-        return half.is_primary and half.is_sending_bitmap and boottime_s() >= self._changed_s + _BITMAP_S
+        replica = self.view.replica
+        return (
+            replica.is_primary and replica.is_sending_bitmap and boottime_s() >= self._changed_s + _BITMAP_S
+        )
 
     @property
     def is_disk_known(self) -> bool:
@@ -87,33 +89,35 @@ class MirrorController:
 
     def observe(self) -> ReplicaState:
         """Return the state of DRBD now, without accessing the disk or the configuration. Raises Unfit."""
-        half = self._with_proof(drbd.observe(self.resource.minor))
-        earlier = self.view.half
-        if half.was_proven != self._note.was_proven or self.note_error:
-            self._save(self._note._replace(was_proven=half.was_proven))
-        if half != earlier._replace(synced_percent=half.synced_percent, out_of_sync_kib=half.out_of_sync_kib):
-            logger.debug("%s: DRBD shows %s", self.resource.name, half)
+        replica = self._with_proof(drbd.observe(self.resource.minor))
+        earlier = self.view.replica
+        if replica.was_proven != self._note.was_proven or self.note_error:
+            self._save(self._note._replace(was_proven=replica.was_proven))
+        if replica != earlier._replace(
+            synced_percent=replica.synced_percent, out_of_sync_kib=replica.out_of_sync_kib
+        ):
+            logger.debug("%s: DRBD shows %s", self.resource.name, replica)
             self._changed_s = boottime_s()
-        self._frozen_since_s = min(self._frozen_since_s, boottime_s()) if half.is_frozen else inf
-        self.view = self.view._replace(half=half)
-        return half
+        self._frozen_since_s = min(self._frozen_since_s, boottime_s()) if replica.is_frozen else inf
+        self.view = self.view._replace(replica=replica)
+        return replica
 
-    def _with_proof(self, half: ReplicaState) -> ReplicaState:
-        self._has_asked &= half.is_up_to_date
-        was_proven = self._note.was_proven and half.is_up_to_date
-        half = half._replace(was_proven=was_proven, has_asked=self._has_asked)
-        self._proven_since_s = min(self._proven_since_s, boottime_s()) if half.is_proven else inf
+    def _with_proof(self, replica: ReplicaState) -> ReplicaState:
+        self._has_asked &= replica.is_up_to_date
+        was_proven = self._note.was_proven and replica.is_up_to_date
+        replica = replica._replace(was_proven=was_proven, has_asked=self._has_asked)
+        self._proven_since_s = min(self._proven_since_s, boottime_s()) if replica.is_proven else inf
         has_lasted = boottime_s() >= self._proven_since_s + _HANDSHAKE_S
-        return half._replace(was_proven=was_proven or (has_lasted and not rules.needs_answer(half)))
+        return replica._replace(was_proven=was_proven or (has_lasted and not rules.needs_answer(replica)))
 
     def _observe_with_identity(self) -> ReplicaState:
         """Like `observe`, but also read the disk's ID if the disk may have changed.
 
         A detached disk keeps its ID, so that a primary whose disk has failed can still release the mark.
         """
-        half = self.observe()
-        state = (identity.attached_disk(self.resource.minor), half.disk, half.link)
-        if half.disk is DiskState.DISKLESS:
+        replica = self.observe()
+        state = (identity.attached_disk(self.resource.minor), replica.disk, replica.link)
+        if replica.disk is DiskState.DISKLESS:
             self.identity_error = ""
         elif state != self._identified or self.identity_error:
             self._has_been_up = True
@@ -124,9 +128,9 @@ class MirrorController:
                 self._save(self._note._replace(disk_id=disk_id, was_proven=False))
             else:
                 self._save(self._note)
-            half = self.observe()
+            replica = self.observe()
         self._identified = state
-        return half
+        return replica
 
     def _read_disk_id(self) -> str:
         try:
@@ -151,8 +155,8 @@ class MirrorController:
 
     def check(self, client: Client, *, is_working: bool) -> MirrorView:
         """Do what is due. Without a quorum the halves still connect, but none discards anything."""
-        half = self._observe_with_identity()
-        if half.is_connected:
+        replica = self._observe_with_identity()
+        if replica.is_connected:
             self._may_discard = False
             self.repair_error = ""
         if self._is_repair_due():
@@ -163,44 +167,44 @@ class MirrorController:
         return self.view
 
     def _is_repair_due(self) -> bool:
-        half = self.view.half
+        replica = self.view.replica
         now_s = boottime_s()
-        may_be_discarding = half.link is MirrorLink.CONNECTING and self._may_discard
-        is_urgent = half.link is MirrorLink.DOWN or may_be_discarding
+        may_be_discarding = replica.link is MirrorLink.CONNECTING and self._may_discard
+        is_urgent = replica.link is MirrorLink.DOWN or may_be_discarding
         if not is_urgent and now_s < self._changed_s + _MANUAL_COMMAND_S:
             return False
-        return not half.is_connected and now_s >= self._repaired_s + _DEGRADED_S
+        return not replica.is_connected and now_s >= self._repaired_s + _DEGRADED_S
 
     def _is_reading_due(self) -> bool:
         now_s = boottime_s()
         if self.view.current is None or self._read_s < self._changed_s + _SETTLING_S:
             return True
-        is_at_rest = self.view.half.is_in_sync and self.view.current is Current.BOTH
+        is_at_rest = self.view.replica.is_in_sync and self.view.current is Current.BOTH
         return now_s >= self._read_s + (_AT_REST_S if is_at_rest else _DEGRADED_S)
 
     def update_mark(self, client: Client, *, is_working: bool) -> Current:
         """Read the mark, then observe DRBD, and write what follows. Raises PolityError."""
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:
             mark = marks.read(session, self.resource.name)
-            half = self._observe_with_identity()
+            replica = self._observe_with_identity()
             copy = Copy(session.node, self._note.disk_id)
-            if rules.is_answered(mark.seen_by(copy), half) and not half.was_proven:
+            if rules.is_answered(mark.seen_by(copy), replica) and not replica.was_proven:
                 self._save(self._note._replace(was_proven=True))
-                half = half._replace(was_proven=True)
-            if value := rules.next_mark(mark.seen_by(copy), half, is_working=is_working):
+                replica = replica._replace(was_proven=True)
+            if value := rules.next_mark(mark.seen_by(copy), replica, is_working=is_working):
                 mark = marks.write(session, mark, value, copy)
                 self._has_asked = value is Current.QUESTIONED
                 logger.info("%s: %s", self.resource.name, marks.REASONS[value])
             is_same = mark.node == self.view.only_copy_on
             since_at = self.view.since_at if is_same else marks.since(session, mark)
         current = mark.seen_by(copy)
-        self.view = MirrorView(self.resource.name, half, current, mark.node, since_at)
+        self.view = MirrorView(self.resource.name, replica, current, mark.node, since_at)
         self._read_s = boottime_s()
         return current
 
     def _repair(self, client: Client, *, is_working: bool) -> None:
         try:
-            if self.view.half.link is MirrorLink.DOWN and not self._stays_down(client):
+            if self.view.replica.link is MirrorLink.DOWN and not self._stays_down(client):
                 self._bring_up()
             self._adjust_connection(*self._read_evidence(client, is_working=is_working))
             self.repair_error = ""
@@ -245,7 +249,7 @@ class MirrorController:
         """Find out who has the current copy. Without a quorum, only the reasons to stay apart persist."""
         try:
             current = self.update_mark(client, is_working=is_working)
-            if current is not Current.OTHER or self.view.half.is_primary:
+            if current is not Current.OTHER or self.view.replica.is_primary:
                 self._peer_copy = PeerCopy.UNKNOWN
                 return current, self._peer_copy
             with client.session(limit_s=QUERY_TIMEOUT_S) as session:
@@ -259,15 +263,15 @@ class MirrorController:
 
     def _adjust_connection(self, current: Current, peer_copy: PeerCopy) -> None:
         """Connect to the peer, or withdraw a connection attempt that is no longer safe. Raises Unfit."""
-        half = self.observe()
-        discards = rules.must_discard(current, half, peer_copy)
-        keeps_apart = rules.must_keep_apart(current, half, peer_copy)
-        risks_data = self._may_discard and not discards and half.is_usable and not half.is_primary
-        if half.link is MirrorLink.CONNECTING and (keeps_apart or risks_data):
+        replica = self.observe()
+        discards = rules.must_discard(current, replica, peer_copy)
+        keeps_apart = rules.must_keep_apart(current, replica, peer_copy)
+        risks_data = self._may_discard and not discards and replica.is_usable and not replica.is_primary
+        if replica.link is MirrorLink.CONNECTING and (keeps_apart or risks_data):
             self.disconnect()
-            half = self.observe()
-        is_deposed = current is Current.OTHER and half.is_primary
-        if half.link is MirrorLink.STANDALONE and not (keeps_apart or is_deposed):
+            replica = self.observe()
+        is_deposed = current is Current.OTHER and replica.is_primary
+        if replica.link is MirrorLink.STANDALONE and not (keeps_apart or is_deposed):
             self._may_discard = discards
             self.administer("connect", *(["--discard-my-data"] if discards else []))
 

@@ -115,21 +115,21 @@ class ReplicaState(NamedTuple):
         return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
 
 
-def needs_answer(half: ReplicaState) -> bool:
+def needs_answer(replica: ReplicaState) -> bool:
     """Return whether only the primary can prove this copy, by an answer in the mark.
 
     The last packet of a resync can be lost. The primary then takes this copy for incomplete, and freezes
     nothing when it loses the link. Without a quorum, it cannot take the mark either.
     """
-    return half.is_peer_primary and not half.was_proven
+    return replica.is_peer_primary and not replica.was_proven
 
 
-def is_answered(current: Current, half: ReplicaState) -> bool:
+def is_answered(current: Current, replica: ReplicaState) -> bool:
     """Return whether the other half has seen this copy up to date, after this half has."""
-    return half.has_asked and current is Current.BOTH
+    return replica.has_asked and current is Current.BOTH
 
 
-def may_work_alone(current: Current, half: ReplicaState) -> bool:
+def may_work_alone(current: Current, replica: ReplicaState) -> bool:
     """Return whether this half may win the mark.
 
     A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
@@ -137,11 +137,11 @@ def may_work_alone(current: Current, half: ReplicaState) -> bool:
     """
     if current is Current.UNCONFIRMED:
         # The mark already excludes the peer, and a primary cannot switch to a disk with other data.
-        return half.is_primary and half.is_up_to_date
-    return half.is_proven and current not in (Current.OTHER, Current.UNKNOWN)
+        return replica.is_primary and replica.is_up_to_date
+    return replica.is_proven and current not in (Current.OTHER, Current.UNKNOWN)
 
 
-def may_promote(current: Current, half: ReplicaState) -> bool:
+def may_promote(current: Current, replica: ReplicaState) -> bool:
     """Return whether this half may become the primary.
 
     DRBD does not ask the handler if its peer is diskless, or if it remembers that peer as outdated.
@@ -149,66 +149,68 @@ def may_promote(current: Current, half: ReplicaState) -> bool:
     if current is Current.UNCONFIRMED:
         return False
     if current is Current.ACCEPTED:
-        return half.is_usable
+        return replica.is_usable
     if current is Current.UNKNOWN:
-        return half.is_up_to_date and half.sees_peer_disk
-    if current is Current.OWN and half.is_connected:
-        return half.is_up_to_date
-    return may_work_alone(current, half)
+        return replica.is_up_to_date and replica.sees_peer_disk
+    if current is Current.OWN and replica.is_connected:
+        return replica.is_up_to_date
+    return may_work_alone(current, replica)
 
 
-def next_mark(current: Current, half: ReplicaState, *, is_working: bool) -> Current | None:
+def next_mark(current: Current, replica: ReplicaState, *, is_working: bool) -> Current | None:
     """Return what this half should write, if anything. `is_working` says that it has the work lock."""
-    serves = is_working and half.is_primary
+    serves = is_working and replica.is_primary
     if current is Current.OTHER:  # this half may still show a link whose loss the other has acted on
         return None
     if current is Current.UNCONFIRMED:
         return None
-    if current is Current.UNKNOWN and not (serves and half.sees_peer_disk):
+    if current is Current.UNKNOWN and not (serves and replica.sees_peer_disk):
         return None
-    if half.is_in_sync or (serves and half.is_peer_up_to_date):
+    if replica.is_in_sync or (serves and replica.is_peer_up_to_date):
         if current is Current.ACCEPTED:  # a release must not overtake a promotion by force
             return Current.OWN
-        if current in (Current.OWN, Current.UNKNOWN) or (current is Current.QUESTIONED and half.is_primary):
+        if current in (Current.OWN, Current.UNKNOWN) or (
+            current is Current.QUESTIONED and replica.is_primary
+        ):
             return Current.BOTH
-        return Current.QUESTIONED if needs_answer(half) and not half.has_asked else None
+        return Current.QUESTIONED if needs_answer(replica) and not replica.has_asked else None
     # No handler is called if the other disk fails, or if the secondary leaves in order.
-    gets_writes = (serves and not half.is_frozen) or half.is_peer_primary
-    if half.is_up_to_date and gets_writes and current is not Current.OWN:
+    gets_writes = (serves and not replica.is_frozen) or replica.is_peer_primary
+    if replica.is_up_to_date and gets_writes and current is not Current.OWN:
         return Current.OWN
     return None
 
 
-def must_discard(current: Current, half: ReplicaState, peer: PeerCopy) -> bool:
+def must_discard(current: Current, replica: ReplicaState, peer: PeerCopy) -> bool:
     """Return whether this node gives up its own changes if DRBD finds a split brain."""
-    return current is Current.OTHER and peer is PeerCopy.CURRENT and not half.is_primary
+    return current is Current.OTHER and peer is PeerCopy.CURRENT and not replica.is_primary
 
 
-def must_keep_apart(current: Current, half: ReplicaState, peer: PeerCopy) -> bool:
+def must_keep_apart(current: Current, replica: ReplicaState, peer: PeerCopy) -> bool:
     """Return whether the nodes must not connect, because nobody knows which of their copies is better.
 
     Connecting without discarding is not enough, since a peer on version 0.3.0 discards its own data.
     """
-    return half.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
+    return replica.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
 
 
-def may_preempt(current: Current, half: ReplicaState) -> bool:
+def may_preempt(current: Current, replica: ReplicaState) -> bool:
     """Return whether the node with the work lock may cut the link to a peer that stays primary."""
-    return half.is_peer_primary and half.was_proven and may_work_alone(current, half)
+    return replica.is_peer_primary and replica.was_proven and may_work_alone(current, replica)
 
 
-def must_disconnect(half: ReplicaState) -> bool:
+def must_disconnect(replica: ReplicaState) -> bool:
     """Return whether a primary must stop calling its peer before it is demoted.
 
     DRBD thaws a stale primary that meets a diskless secondary.
     """
-    return half.disk is DiskState.DISKLESS and half.link is MirrorLink.CONNECTING
+    return replica.disk is DiskState.DISKLESS and replica.link is MirrorLink.CONNECTING
 
 
-def must_stop(current: Current, half: ReplicaState) -> bool:
+def must_stop(current: Current, replica: ReplicaState) -> bool:
     """Return whether the work on this half cannot go on."""
-    if not half.is_primary or not (half.is_up_to_date or half.is_peer_up_to_date):
+    if not replica.is_primary or not (replica.is_up_to_date or replica.is_peer_up_to_date):
         return True
-    if half.is_peer_up_to_date:
+    if replica.is_peer_up_to_date:
         return False
-    return current is Current.OTHER or (current is Current.UNKNOWN and half.is_frozen)
+    return current is Current.OTHER or (current is Current.UNKNOWN and replica.is_frozen)

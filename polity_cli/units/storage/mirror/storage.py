@@ -85,8 +85,8 @@ class MirrorStorage(Storage):
         resource = self.resource()
         for flaw in resources.flaws(resource):
             raise BadInput(flaw.text, hint=flaw.hint)
-        half = drbd.observe(resource.minor)
-        if half.is_primary and not (half.is_up_to_date and half.sees_peer_disk):
+        replica = drbd.observe(resource.minor)
+        if replica.is_primary and not (replica.is_up_to_date and replica.sees_peer_disk):
             raise Unfit(
                 f"{resource.name} is primary on {node}, but polity cannot verify that this copy is up to "
                 "date",
@@ -179,9 +179,9 @@ class MirrorStorage(Storage):
             if not keeper.view.may_promote:
                 flaw = findings.obstacle(keeper.view)
                 raise Unfit(flaw.text, hint=flaw.hint)
-            if keeper.view.half.is_primary:
+            if keeper.view.replica.is_primary:
                 return
-            if not wait_deadline.left_s() and rules.may_preempt(current, keeper.view.half):
+            if not wait_deadline.left_s() and rules.may_preempt(current, keeper.view.replica):
                 keeper.disconnect()
             try:
                 keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
@@ -200,7 +200,7 @@ class MirrorStorage(Storage):
             return Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, text, _DRBD_HINT),))
         if keeper.frozen_s >= _STALLED_S:
             keeper.may_thaw(access.client)
-        must_stop = view.current is not None and rules.must_stop(view.current, view.half)
+        must_stop = view.current is not None and rules.must_stop(view.current, view.replica)
         return self._condition(findings.obstacle(view) if must_stop else None)
 
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:
@@ -221,12 +221,12 @@ class MirrorStorage(Storage):
         if not drbd.has_primary():  # so an error in DRBD's files does not block a standby
             return
         keeper = self._keeper
-        half = keeper.observe()
-        if not half.is_primary:
+        replica = keeper.observe()
+        if not replica.is_primary:
             return
-        if half.is_frozen:
+        if replica.is_frozen:
             keeper.command("resume-io")
-        if rules.must_disconnect(half):
+        if rules.must_disconnect(replica):
             keeper.disconnect()
         self._demote()
         if keeper.observe().is_primary:
