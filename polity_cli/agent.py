@@ -40,8 +40,8 @@ from polity_cli.membership.member_watch import watch_members
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
-from polity_cli.reports.board import ReportStore
 from polity_cli.reports.inspector import Inspector
+from polity_cli.reports.store import ReportStore
 from polity_cli.run.left_over import AbandonedRoles, give_back
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
@@ -164,7 +164,7 @@ class Agent:
         self._voter: Voter | None = None
         self._beats = BeatVoter(self._wake_waiters)
         self._beats_thread: threading.Thread | None = None
-        self._board = ReportStore()
+        self._report_store = ReportStore()
         self._notify_topics: dict[str, Topic] = {}
         self._inspector_thread: threading.Thread | None = None
         self._voters_serf: SerfClient | None = None
@@ -210,7 +210,7 @@ class Agent:
             self._stopping.set()
 
     def _follow_shutdown(self) -> None:
-        coordinator = ShutdownCoordinator(self._client, self._board, _notify_systemd)
+        coordinator = ShutdownCoordinator(self._client, self._report_store, _notify_systemd)
         if systemd.is_running() and os.geteuid() == 0:  # systemd's socket accepts only root
             systemd_signals.listener.subscribe(coordinator.on_systemd_signal)
         try:
@@ -234,7 +234,7 @@ class Agent:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
                 return why
-            self._board.reloaded_at = began_at
+            self._report_store.reloaded_at = began_at
         logger.info("the configuration was reloaded")
         return ""
 
@@ -257,7 +257,7 @@ class Agent:
 
     def _renew_log_level(self) -> None:
         set_level(self._settings.log_level)
-        self._board.announce_log_level(self._settings.log_level)
+        self._report_store.announce_log_level(self._settings.log_level)
 
     def _renew_failover(self) -> None:
         self._failover_part.end(_PART_ENDS_S)
@@ -281,7 +281,7 @@ class Agent:
         if self._settings.http is not None:
             from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
 
-            http = HttpService(self._settings, self._board)
+            http = HttpService(self._settings, self._report_store)
             self._http = http
             self._http_part.start(http.run)
             if self._node is not None and self._voters_serf is not None and self._ledger is not None:
@@ -449,7 +449,7 @@ class Agent:
         """Set the tags. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
         voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag)
         voter_tags.changes(tags_of(serf, node))  # fails the start if the voter tag cannot be set
-        self._board.is_leaving = lambda: voter_tags.is_leaving
+        self._report_store.is_leaving = lambda: voter_tags.is_leaving
         self._tag_keeper = TagKeeper(
             partial(self._connect_as, node), voter_tags, self._settings.namespace, node
         )
@@ -474,7 +474,7 @@ class Agent:
         )
         self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
         added = partial(added_jobs, self._settings)
-        inspector = Inspector(self._board, self._settings, node, self._load_settings, added)
+        inspector = Inspector(self._report_store, self._settings, node, self._load_settings, added)
         self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
 
     def _start_threads(self, node: str) -> None:
@@ -489,13 +489,13 @@ class Agent:
 
     def _start_notifying(self, node: str) -> None:
         self._notify_topics.clear()
-        self._board.notify_error = lambda: ""
+        self._report_store.notify_error = lambda: ""
         if self._settings.notify is not None:
             from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
             service = NotifyService(self._settings, node, lambda: self._votes, self._notify_part.stop)
             self._notify_topics.update(service.topics)
-            self._board.notify_error = service.error
+            self._report_store.notify_error = service.error
             self._notify_part.start(service.run)
 
     def _set_votes(self, votes: bool) -> None:
@@ -541,9 +541,9 @@ class Agent:
             lender=RunFileService(state_dir, namespace, node),
             answer_beat=self._beats.answer,
             topics=ChainMap(
-                self._notify_topics, self._board.topics, output_topics(self._settings), departures
+                self._notify_topics, self._report_store.topics, output_topics(self._settings), departures
             ),
-            listen_to_run=self._board.connection,
+            listen_to_run=self._report_store.connection,
         )
         start_thread(
             "keys",
@@ -557,7 +557,7 @@ class Agent:
             self._exchange.notify(key)
 
     def _connection_changed(self, change: Change) -> None:
-        self._board.set_serf_reachable(change.connected)
+        self._report_store.set_serf_reachable(change.connected)
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=the Serf agent is unreachable: {change.error}"
@@ -604,9 +604,9 @@ class Agent:
         try:
             serf = self._connect_as(node)
         except SerfError:
-            self._board.set_serf_reachable(False)
+            self._report_store.set_serf_reachable(False)
             raise
-        self._board.set_serf_reachable(True)
+        self._report_store.set_serf_reachable(True)
         return serf
 
     def _connect_as(self, node: str) -> SerfClient:

@@ -9,7 +9,7 @@ from polity_cli.http.quorum import TIMEOUT_S
 from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.roles import NOT_STARTED
 from polity_cli.http.server import HttpResponse
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
 
@@ -24,8 +24,8 @@ _PROBE_ROLE = "ready"
 class Health:
     """Answers by this node's report, so it agrees with `polity status`, and never touches the disk itself."""
 
-    def __init__(self, board: ReportStore) -> None:
-        self._board = board
+    def __init__(self, report_store: ReportStore) -> None:
+        self._report_store = report_store
         self.is_voting = False
         """Whether the voter has started, and with it the inspector."""
 
@@ -33,10 +33,10 @@ class Health:
         if not self.is_voting:
             return _response("the voter has not started yet: `polity agent` is waiting for the Serf agent")
         asked_s = monotonic()
-        report = self._board.node_report(_FRESH_S)
+        report = self._report_store.node_report(_FRESH_S)
         while report.is_stale:  # until the inspection has ended, or the disk counts as hung
             await asyncio.sleep(_POLL_S)
-            report = self._board.node_report(_FRESH_S + monotonic() - asked_s)
+            report = self._report_store.node_report(_FRESH_S + monotonic() - asked_s)
         return _response(report.disk_fault)
 
 

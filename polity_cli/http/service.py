@@ -20,7 +20,7 @@ from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import Server
 from polity_cli.http.unknown_names import UnknownNames
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors
@@ -37,7 +37,7 @@ class HttpService:
     The state of the routes belongs to the event loop of `run`, and no other thread writes it.
     """
 
-    def __init__(self, settings: Settings, board: ReportStore) -> None:
+    def __init__(self, settings: Settings, report_store: ReportStore) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
@@ -52,7 +52,7 @@ class HttpService:
         self._reader = RoleReader(Quorum(self._client, self._view, self._stopping), self._view)
         self._unknown = UnknownNames(Quorum(self._client, self._view, self._stopping))
         self._roles = RoleRoute(self._reader, self._unknown, self._view)
-        self._health = Health(board)
+        self._health = Health(report_store)
         routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,

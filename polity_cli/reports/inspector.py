@@ -13,7 +13,7 @@ from polity_cli.client.connect import OwnLedger, check_reload
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, PolityError
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.run.slots.cron import zone_name
 from polity_cli.system import files
 from polity_cli.system.stop import Stop
@@ -35,13 +35,13 @@ class Inspector:
 
     def __init__(
         self,
-        board: ReportStore,
+        report_store: ReportStore,
         settings: Settings,
         node: str,
         load_settings: Callable[[], Settings],
         added: Callable[[], Iterable[WorkReport]] = tuple,
     ) -> None:
-        self._board = board
+        self._report_store = report_store
         self._settings = settings
         self._folder = settings.state_dir
         self._path = file_of(self._folder, settings.namespace, node, "report")
@@ -50,16 +50,16 @@ class Inspector:
         self._load_settings = load_settings
         self._added = added
         with suppress(OSError):
-            board.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
-        self._saved = board.remembered()
+            report_store.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
+        self._saved = report_store.remembered()
 
     def run(self, stop: Stop) -> None:
         with closing(self._ledger):
             while not stop.is_set():
                 woken = Stop(stop)
-                self._board.wake = woken.set
-                if self._board.is_inspection_due or report_on_space(self._folder).write_error:
-                    self._board.inspect(self._look)
+                self._report_store.wake = woken.set
+                if self._report_store.is_inspection_due or report_on_space(self._folder).write_error:
+                    self._report_store.inspect(self._look)
                 self._save()
                 woken.wait(_POLL_S)
             self._save()
@@ -93,7 +93,7 @@ class Inspector:
         return ""
 
     def _save(self) -> None:
-        if (remembered := self._board.remembered()) != self._saved:
+        if (remembered := self._report_store.remembered()) != self._saved:
             with suppress(OSError):  # the next poll tries again
                 files.replace(self._path, encode(NodeReport(work=tuple(remembered.values())).data()), 0o600)
                 self._saved = remembered

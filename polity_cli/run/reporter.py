@@ -1,4 +1,4 @@
-"""Reports the state of a service or job to the local `polity agent` (`reports/board.py`).
+"""Reports the state of a service or job to the local `polity agent` (`reports/store.py`).
 
 The agent replies with whether the node is `unfit`, and with the log level for a supervisor. A run also works
 without an agent, and its work never waits for this connection.

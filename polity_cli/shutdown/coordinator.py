@@ -9,7 +9,7 @@ from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import PolityError
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger

@@ -10,7 +10,7 @@ import pytest
 from polity_cli.config.settings import Settings
 from polity_cli.http import health
 from polity_cli.http.health import Health
-from polity_cli.reports import board
+from polity_cli.reports import store
 from polity_cli.reports.inspector import Inspector
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
@@ -36,7 +36,7 @@ def place(tmp_path, monkeypatch):
 def healthy(folder):
     """Yield the route, beside an open ledger and an inspector, as in an agent."""
     settings = Settings("", None, str(folder), "polity", None)
-    reports = board.ReportStore()
+    reports = store.ReportStore()
     check = Health(reports)
     assert (
         asyncio.run(error_of(check))
@@ -75,7 +75,7 @@ def test_a_disk_that_hangs(place, monkeypatch):
     with healthy(place) as check:
         with monkeypatch.context() as patch:
             patch.setattr(Ledger, "write_probe", lambda _: release.wait(60))
-            for module in ("polity_cli.reports.board", "polity_cli.wire.report"):
+            for module in ("polity_cli.reports.store", "polity_cli.wire.report"):
                 patch.setattr(f"{module}.HUNG_S", 0.05)
             error = asyncio.run(error_of(check))
         release.set()

@@ -11,7 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.http.hosts import Hosts
 from polity_cli.http.server import BadRequest
 from polity_cli.http.service import HttpService
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from tests.http.servers import _is_listening, ask
 
 BROWSER = "Connection: keep-alive\r\n"

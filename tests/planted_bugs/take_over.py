@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from polity_cli.client.session import Session
 from polity_cli.failover import election
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.wire.report import NodeReport
 from tests.judges.operation import Violation
 from tests.planted_bugs.checks import Finding

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.client import reports
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import decode, encode
@@ -71,10 +71,12 @@ def test_any_reports_are_judged_and_shown_as_text(answers):
 @pytest.mark.slow
 @given(WORK, st.fixed_dictionaries({}, optional=dict.fromkeys(("roles", "role", "fresh_s"), _VALUE)))
 def test_a_board_survives_any_run_and_any_question(told, question):
-    board = ReportStore()
-    with board.connection() as tell:
+    report_store = ReportStore()
+    with report_store.connection() as tell:
         tell(told, lambda reply: None)
-        assert all(decode(encode(topic.answer(question))) is not None for topic in board.topics.values())
+        assert all(
+            decode(encode(topic.answer(question))) is not None for topic in report_store.topics.values()
+        )
 
 
 @given(st.binary(max_size=40))

@@ -24,7 +24,7 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.errors import Drained, NoQuorum, OutcomeUnknown
 from polity_cli.failover import election
 from polity_cli.membership.first_election import elect_or_found
-from polity_cli.reports import board
+from polity_cli.reports import store
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire.report import REPORT
@@ -116,7 +116,7 @@ class _HoldersAgent:
     def __init__(self, cluster, *, is_old):
         self.cluster = cluster
         self.is_old = is_old
-        self.store = board.ReportStore()
+        self.store = store.ReportStore()
 
     def set_serf(self, status):
         self.cluster.status["n1"] = status
@@ -131,7 +131,7 @@ class _HoldersAgent:
 def _stop_only_serf(race, patch):
     """Restart n1's Serf twice during elections, and then stop it permanently."""
     cluster, rng = race.cluster, race.rng
-    patch.setattr(board, "monotonic", cluster.clock)
+    patch.setattr(store, "monotonic", cluster.clock)
     agent = _HoldersAgent(cluster, is_old=rng.random() < 0.3)
     patch.setattr(Client.dialer, "ask_agents", agent.answer)
     gone = rng.choice(["failed", "left", None])

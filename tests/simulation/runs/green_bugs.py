@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from polity_cli.maintenance import rollback
-from polity_cli.reports import board
+from polity_cli.reports import store
 from polity_cli.reports.inspector import Inspector
 from polity_cli.run import lifecycle
 from polity_cli.run.holder import Holder
@@ -35,7 +35,7 @@ BUGS = {
         _nothing,
     ),
     "a run that waits can start": ("V1", _on("n1", Fault.FAILED), Reporter, "on_failed_start", _nothing),
-    "a place proves a run": ("V1", _on("n1", Fault.KILLED), board, "_RUNS_RETURN_S", inf),
+    "a place proves a run": ("V1", _on("n1", Fault.KILLED), store, "_RUNS_RETURN_S", inf),
     "any configuration will do": ("V1", _on("n1", Fault.TYPO), Inspector, "_config_error", _nothing),
     "any clock will do": ("V1", _on("n1", Fault.BEHIND, seed=1), judge_nodes, "CLOCK_OFF_S", inf),
     "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), lifecycle, "future_slot", _nothing),
@@ -45,7 +45,7 @@ BUGS = {
     "a failed start is never cleared": (
         "V4",
         _on("n1", Fault.FAILED),
-        board.ReportStore,
+        store.ReportStore,
         "_clear",
         lambda *_: {},
     ),

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from polity_cli.client.client import Client
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.reports import inspector
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports.store import ReportStore
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode
@@ -52,15 +52,15 @@ class Reporting:
 
     def start(self, node):
         """Returns the inspector's thread. The board ends with it."""
-        board, settings = ReportStore(), self._environment.settings(node)
-        self.boards[node] = board
+        report_store, settings = ReportStore(), self._environment.settings(node)
+        self.boards[node] = report_store
 
         def load():
             if node in self.misconfigured:
                 raise BadConfiguration("a typo")
             return settings
 
-        made = inspector.Inspector(board, settings, node, load, lambda: self.added.get(node, ()))
+        made = inspector.Inspector(report_store, settings, node, load, lambda: self.added.get(node, ()))
         return Process(
             self._net, f"inspector of {node}", node, lambda: made.run(Stop()), lambda: self.boards.pop(node)
         )
@@ -86,15 +86,15 @@ class _RunLink:
     """A run's connection to the board. It is listed among the run's threads, so that it ends with a kill."""
 
     def __init__(self, boards, node):
-        self._boards, self._node, self._board = boards, node, boards.get(node)
+        self._boards, self._node, self._report_store = boards, node, boards.get(node)
         self._replies, self._ends = [], ExitStack()
-        self._tell = self._board and self._ends.enter_context(self._board.connection())
+        self._tell = self._report_store and self._ends.enter_context(self._report_store.connection())
         self._listener = None
         current().threads.append(self)
 
     @property
     def is_open(self):
-        return self._board is not None and self._boards.get(self._node) is self._board
+        return self._report_store is not None and self._boards.get(self._node) is self._report_store
 
     def ask(self, data, nodes):
         self._tell(decode(data.removeprefix(QUESTION)), self._on_reply)
@@ -108,7 +108,7 @@ class _RunLink:
         return (1, self._node, encode(self._replies.pop(0))) if self._replies else None
 
     def close(self):
-        self._board = None
+        self._report_store = None
         self._ends.close()
 
     kill = hang_up = close

@@ -4,8 +4,8 @@ from itertools import permutations
 
 import pytest
 
-from polity_cli.reports import board
-from polity_cli.reports.board import ReportStore
+from polity_cli.reports import store
+from polity_cli.reports.store import ReportStore
 from polity_cli.run import lifecycle
 from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
@@ -211,7 +211,7 @@ BUGS = {
     ),
     "every voter waits": ("U3", ONE_REBOOT, [(QuorumHold, "is_vote_needed", returning(True))]),
     "there is no limit": ("U4", NEVER_FINISHES, [(QuorumHold, "is_over_limit", returning(False))]),
-    "a request never expires": ("G4", CANCELLED, [(board, "_NOTICE_S", 1e6)]),
+    "a request never expires": ("G4", CANCELLED, [(store, "_NOTICE_S", 1e6)]),
 }
 
 
