@@ -38,8 +38,8 @@ from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
 from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_question
 from polity_cli.transport.exchange.connection import MessageStream
-from polity_cli.transport.exchange.desk import TopicDispatcher
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
+from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.listener import listen_locally, listen_shared
 from polity_cli.transport.exchange.local_port import LocalPort
@@ -163,7 +163,7 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
-        self._desk = TopicDispatcher(topics or {}, self._tasks)
+        self._dispatcher = TopicDispatcher(topics or {}, self._tasks)
         self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
         self._router = AnnouncementRouter(node, self._links, self._reachability, self._send_event)
         self._loop = EventLoop()
@@ -222,7 +222,7 @@ class Exchange:
         finally:
             self._voter.stop()
             self._bulk_voter.stop()
-            self._desk.stop()
+            self._dispatcher.stop()
             self._reachability.stop()
             self._files_worker.stop()
             self._ends_worker.stop()
@@ -543,7 +543,7 @@ class Exchange:
         Messages about many roles have a thread of their own, because they take long.
         """
         if message.startswith(QUESTION):
-            self._desk.answer(message, reply)
+            self._dispatcher.answer(message, reply)
         elif message.startswith(RELAY):
             self._router.relay(message.removeprefix(RELAY))
             reply(DELIVERED)

@@ -13,7 +13,7 @@ from polity_cli.transport import questions
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import NOTICE, AgentLink
 from polity_cli.transport.exchange import connection, link, silence
-from polity_cli.transport.exchange.desk import TopicDispatcher
+from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.questions import WITHIN_S, Topic, question
 from polity_cli.wire import codec
@@ -70,9 +70,9 @@ def test_the_loop_is_free_between_questions_and_abandoned_ones_are_dropped():
     async def ask_thrice():
         replies = []
         async with asyncio.TaskGroup() as tasks:
-            desk = TopicDispatcher({"report": Topic(report)}, tasks)
+            dispatcher = TopicDispatcher({"report": Topic(report)}, tasks)
             for within_s in (60.0, 0.0, "no number"):
-                desk.answer(question("report", {WITHIN_S: within_s}), replies.append)
+                dispatcher.answer(question("report", {WITHIN_S: within_s}), replies.append)
         return replies
 
     assert [bool(reply) for reply in asyncio.run(ask_thrice())] == [True, False, True]
