@@ -42,7 +42,7 @@ from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.left_over import AbandonedRoles, give_back
+from polity_cli.run.left_over import AbandonedRoles, release_abandoned
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
@@ -483,7 +483,7 @@ class Agent:
             self._start_notifying(node)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
-        start_thread("orphans", self._give_back_orphans, node)
+        start_thread("orphans", self._release_abandoned_roles, node)
         start_thread("rejoin", self._maintainer.call_absent_voters)
         start_thread("record", self._record_follower.run)
 
@@ -566,7 +566,7 @@ class Agent:
         elif change.error is not None:
             logger.warning("%s", change.error)
 
-    def _give_back_orphans(self, node: str) -> None:
+    def _release_abandoned_roles(self, node: str) -> None:
         """Release the roles of runs that were killed."""
         delay_s = min(self._settings.reconcile.tend_every_s or _ORPHAN_DELAY_S, _ORPHAN_DELAY_S)
         orphans = AbandonedRoles(self._settings, node, delay_s)
@@ -578,7 +578,7 @@ class Agent:
                         "%s: releasing, because the process that held it has exited", ", ".join(sorted(roles))
                     )
                     with self._client.session(self._stopping) as session:
-                        give_back(session, self._settings, roles)
+                        release_abandoned(session, self._settings, roles)
                     failures = 0
             except NotFounded:
                 continue

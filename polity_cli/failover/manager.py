@@ -156,7 +156,7 @@ class FailoverManager:
         for role, view in self._views.items():
             is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
             if is_own and self._learn_use(session, role, again_after_s=_USE_S):
-                self._give_back_to_runs(session, role, view.tenure)
+                self._release_to_runs(session, role, view.tenure)
                 return 0.0
         # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
@@ -207,7 +207,7 @@ class FailoverManager:
         self._uses[role] = _KnownUse(tenure, needs_runs, boottime_s())
         return True
 
-    def _give_back_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
+    def _release_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
         """Release a job's or service's role if the manager, and not an operator, put it on this node."""
         if not self._uses[role].needs_runs:
             return
@@ -332,7 +332,7 @@ class FailoverManager:
             self._decided[role] = outcome.tenure
             self._log_outcome(session.node, role, outcome, view.tenure)
             if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
-                self._give_back_if_drained(session, role, outcome.tenure)
+                self._release_if_drained(session, role, outcome.tenure)
         except PolityError as error:
             self._views[role] = rules.back_off(view, boottime_s())
             failures = view.failures + 1
@@ -344,7 +344,7 @@ class FailoverManager:
                 extra=occurrence(failures),
             )
 
-    def _give_back_if_drained(self, session: Session, role: str, won: Tenure) -> None:
+    def _release_if_drained(self, session: Session, role: str, won: Tenure) -> None:
         """Check for a drain after winning, so that the drain either sees this win or is seen here."""
         with suppress(NoQuorum):
             if is_drained(session, session.node, _deadline(session)):

@@ -427,12 +427,12 @@ class Hold:
                 self._decided.set()
             self._decided.wait()
             if self._held is not None:
-                self._give_back(self._held, code)
+                self._release_role(self._held, code)
         finally:
             self._callers = self._exit = None
             self._ended.set()
 
-    def _give_back(self, held: HeldRole, code: int | None) -> None:
+    def _release_role(self, held: HeldRole, code: int | None) -> None:
         try:
             self._finish()
             if code is None:

@@ -56,10 +56,10 @@ class Pause:
         try:
             retry_loop.until(self._await_commands)
         except Pinned:
-            retry_loop.until(self._give_seats_back)
+            retry_loop.until(self._release_seats)
             raise
 
-    def _give_seats_back(self, session: Session) -> None:
+    def _release_seats(self, session: Session) -> None:
         """Undo a pause that has lost the race against a pin. The pinned node takes its role again."""
         for seat, tenure in reversed(self.paused.items()):
             if seat in self._found_paused:

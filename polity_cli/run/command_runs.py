@@ -72,7 +72,7 @@ class CommandRuns:
     def is_slot_free(self) -> bool:
         """Whether the latest run won the first attempt of a slot, and then released the role."""
         run = self.latest
-        return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.given_back
+        return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.was_released
 
     def execute(self, job: Job) -> Ended:
         """Make one run. Raises PolityError."""

@@ -35,7 +35,7 @@ class Frontend:
         return client.session(self.stop, timeout_s)
 
     @contextmanager
-    def giving_back(self, held: HeldRole) -> Iterator[Stop]:
+    def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
         """Wrap the release of the role. Yields a new `Stop`, because a stopped run must still release."""
         yield Stop()
 

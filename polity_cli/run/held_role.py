@@ -118,7 +118,7 @@ class HeldRole(NamedTuple):
         with suppress(BadConfiguration):  # the file then still has the term
             self.lock.write(self.job.role, 0)
 
-    def give_back(
+    def release(
         self,
         *,
         released: bool,
@@ -153,7 +153,7 @@ class HeldRole(NamedTuple):
             finally:  # afterwards, so that the next holder does not wait for this disk
                 if released:
                     session.note_end(role, self.tenure.term, self.electorate.polity)
-            check_given_back(session, role, outcome)
+            check_released(session, role, outcome)
         with suppress(BadConfiguration):  # the agent will find nothing to release, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
@@ -167,7 +167,7 @@ def _silence_in(outcome: Outcome) -> str:
     return f"no answer from {voters}"
 
 
-def check_given_back(session: Session, role: str, outcome: Outcome) -> None:
+def check_released(session: Session, role: str, outcome: Outcome) -> None:
     """Raise the error that explains the outcome of a recall, if the node may still hold the role."""
     if outcome.verdict not in (Verdict.RECALLED, Verdict.VACANT, Verdict.GUARD):
         error = error_of((Purpose.RECALL, role), outcome, session.electorate())

@@ -10,7 +10,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
-from polity_cli.run.held_role import check_given_back
+from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
@@ -23,7 +23,7 @@ _LONGEST_RETRY_S = 10.0
 """The maximum retry delay. It is short so that standbys do not wait long after an outage."""
 
 
-class _GiveBackAttempts(NamedTuple):
+class _ReleaseAttempts(NamedTuple):
     """How often the agent has tried to release a role, and when it will try next."""
 
     made: int
@@ -40,7 +40,7 @@ class AbandonedRoles:
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._place = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
-        self._attempts: dict[RunRecord | None, _GiveBackAttempts] = {}
+        self._attempts: dict[RunRecord | None, _ReleaseAttempts] = {}
         """Keyed by the content of each abandoned run file."""
 
     def due(self) -> set[str]:
@@ -51,18 +51,18 @@ class AbandonedRoles:
         for role, _, lock in orphans(*self._place):
             record = lock.record()
             delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
-            attempts = earlier.get(record, _GiveBackAttempts(0, monotonic() + delay_s))
+            attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))
             if monotonic() >= attempts.next_s:
                 roles.add(role)
                 made = attempts.made + 1
-                attempts = _GiveBackAttempts(
+                attempts = _ReleaseAttempts(
                     made, monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S)
                 )
             self._attempts[record] = attempts
         return roles
 
 
-def give_back(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:
+def release_abandoned(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:
     """Release the given `roles` of killed runs, or all of them. Raises PolityError."""
     for role, _, lock in orphans(settings.state_dir, settings.namespace, session.node):
         record = lock.record()
@@ -136,5 +136,5 @@ def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
         released=released,
         reason=LEFT_HELD,
     )
-    check_given_back(session, record.role, outcome)
+    check_released(session, record.role, outcome)
     return outcome.verdict is Verdict.RECALLED

@@ -92,7 +92,7 @@ class Run:
     """One run of a job, from the election to the release.
 
     `load_settings` refreshes the client's settings before each attempt (`reload.py`). `held` is set once the
-    role is won, `has_started` once the work has started, and `given_back` once the role is released. A
+    role is won, `has_started` once the work has started, and `was_released` once the role is released. A
     `reporter` passed by the caller is not closed with the run.
     """
 
@@ -110,7 +110,7 @@ class Run:
         self.held: HeldRole | None = None
         self.uses_hooks = False
         self.has_started = False
-        self.given_back = False
+        self.was_released = False
         self.is_nested: Callable[[], bool] = lambda: False
         """Returns whether this run is nested in another block of this process that is still valid."""
         self._role = job.role
@@ -154,7 +154,7 @@ class Run:
         try:
             held = self.acquire()
         except BaseException:
-            self._give_back_unused()
+            self._release_unused()
             raise
         return self.work_under(held)
 
@@ -210,7 +210,7 @@ class Run:
                 held.note_end()
             held.lock.clear()
             return
-        self._give_back(
+        self._release(
             held,
             ended.reason,
             released=not ended.may_run_on,
@@ -220,7 +220,7 @@ class Run:
 
     def abandon(self) -> None:
         """Undo a partial or complete `acquire`, in a process that continues without running the work."""
-        self._give_back_unused()
+        self._release_unused()
         if self.held is not None or self.lock is None or self.lock.read() is None:
             return
         # An election has an unknown outcome. Unless the run was stopped, the voters are unreachable, so try
@@ -262,7 +262,7 @@ class Run:
                 held = self._win(session, lock)
                 if held is None:
                     return None
-                self._give_back_if_barred(session, held)
+                self._release_if_barred(session, held)
                 if not self._is_earlier_running(session, held):
                     # Confirm before leaving the gate: the losers wait until the slot is used.
                     return self._confirm(session, held)
@@ -272,10 +272,10 @@ class Run:
         """Take the steps after the win, without keeping the other commands of this node waiting."""
         if not self._is_cleared:
             with self._as_holder(session, held):
-                self._give_back_if_barred(session, held)
+                self._release_if_barred(session, held)
         has_waited = self._wait_for_earlier_commands(session, held)
         if has_waited:
-            self._give_back_if_unfit(session, settings, held)
+            self._release_if_unfit(session, settings, held)
         with self._as_holder(session, held):
             return self._confirm(session, held)
 
@@ -449,7 +449,7 @@ class Run:
         self._reporter.tell(Phase.STARTING, seat=self.job.role, term=tenure.term)
         self._earlier_until_s = 0.0
         self._is_cleared = False
-        self.given_back = False
+        self.was_released = False
         # Write after setting `held`, so that `execute` releases the role if the disk is full.
         lock.write(self.job.role, tenure.term)
         if note := session.note_on_case(self.job.role, tenure):
@@ -459,7 +459,7 @@ class Run:
         record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
         return self.held
 
-    def _give_back_if_barred(self, session: Session, held: HeldRole) -> None:
+    def _release_if_barred(self, session: Session, held: HeldRole) -> None:
         """Release the role and raise an error if the node is drained or the role is paused.
 
         The check follows the win, so that either the drain or pause sees this run, or this run sees it. It
@@ -474,7 +474,7 @@ class Run:
             # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a
             # failure.
             reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
-            self._give_back(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
+            self._release(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
             self.held = None
             raise
         self._check_clock(session, held)
@@ -548,14 +548,14 @@ class Run:
         )
         return True
 
-    def _give_back_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
+    def _release_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
         """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
         try:
             check_fit(settings.failover_of(self._role), self.node, self._stop)
             self._work.check_fit(session, self.job)
             self._check_no_shutdown(ask_systemd=True)
         except NotFit:
-            self._give_back(held, NOT_STARTED, released=True, spares_slot=True)
+            self._release(held, NOT_STARTED, released=True, spares_slot=True)
             self.held = None
             raise
 
@@ -602,19 +602,19 @@ class Run:
             return None
         return ended.own_code
 
-    def _give_back_unused(self) -> None:
+    def _release_unused(self) -> None:
         if self.held is not None:
-            self._give_back(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
+            self._release(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
 
-    def _give_back(
+    def _release(
         self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
     ) -> None:
         """Release the role. Errors are only reported, because the agent or the hook retries."""
         work = "has stopped" if released else "may still be running, here or on another node"
         logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:
-            with self._frontend.giving_back(held) as stop:
-                self.given_back = held.give_back(
+            with self._frontend.releasing_role(held) as stop:
+                self.was_released = held.release(
                     released=released,
                     spares_slot=spares_slot,
                     exit_code=exit_code,

@@ -19,7 +19,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.handover import wait_for_runs
-from polity_cli.run.held_role import HeldRole, check_given_back
+from polity_cli.run.held_role import HeldRole, check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
 from polity_cli.run.run_locks import RunLock
@@ -133,7 +133,7 @@ class WorkLock:
         # A recall leaves a vacancy, which a node may have filled. A failover is a transfer, which skips it.
         return later_terms <= 2 and not entry_of(current, 0, is_chosen=True).is_transfer
 
-    def give_back(self, held: HeldRole, reason: str = WORK_GONE) -> None:
+    def release(self, held: HeldRole, reason: str = WORK_GONE) -> None:
         """Release a lock after the service is confirmed to have stopped. Raises PolityError."""
         name = held.job.role
         term = held.tenure.term
@@ -142,7 +142,7 @@ class WorkLock:
             outcome = session.recall(name, term=term, released=True, reason=reason, deadline=_soon())
             if outcome.verdict is not Verdict.RECALLED:
                 session.note_end(name, term, held.electorate.polity)
-            check_given_back(session, name, outcome)
+            check_released(session, name, outcome)
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
                 free(session, name, reason)  # a pin has come too late
 
@@ -222,7 +222,7 @@ class WorkLock:
 def free(session: Session, name: str, reason: str) -> None:
     """Recall a lock without marking it as released, since the service may still be on another node."""
     outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
-    check_given_back(session, name, outcome)
+    check_released(session, name, outcome)
     if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
         logger.debug(
             "%s: released the lock, because this node held it without running the service: %s", name, reason
@@ -283,7 +283,7 @@ def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bo
     """
     with session.changing_work_locks():
         outcome = session.recall(name, term=lock.term, reason=UNBLOCKED + session.node, deadline=deadline)
-    check_given_back(session, name, outcome)
+    check_released(session, name, outcome)
     return outcome.verdict is Verdict.RECALLED
 
 

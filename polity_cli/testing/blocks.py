@@ -119,9 +119,9 @@ class FakeRun:
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Without a quorum, this leaves the role to `FakeCluster.restore_quorum`, as to an agent."""
 
-        def give_back() -> None:
-            if self._voters.has_quorum and give_back in self._voters.listeners:
-                self._voters.listeners.remove(give_back)
+        def release() -> None:
+            if self._voters.has_quorum and release in self._voters.listeners:
+                self._voters.listeners.remove(release)
                 self._session.recall(
                     held.job.role,
                     holder=self.node,
@@ -134,7 +134,7 @@ class FakeRun:
         with self._voters.lock:
             self._blocks.working.remove(self)
             self.held = None
-            self._voters.listeners.insert(0, give_back)
+            self._voters.listeners.insert(0, release)
             self._voters.notify()
 
     def abandon(self) -> None:

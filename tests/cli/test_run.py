@@ -26,7 +26,7 @@ LOST = "no quorum has confirmed it for 30 s"
 
 
 @pytest.mark.parametrize(
-    ("ended", "keep", "code", "given_back"),
+    ("ended", "keep", "code", "was_released"),
     [
         (Ended(0), False, 0, [True]),
         (Ended(4), True, 4, []),
@@ -50,27 +50,27 @@ def test_a_role_is_given_back_unless_the_user_keeps_it(
     ended: Ended,
     keep: bool,
     code: int,
-    given_back: list[bool],
+    was_released: list[bool],
 ) -> None:
     """It is released only if nothing runs any more. Without a quorum the run file still names the role."""
     told: list[bool] = []
 
-    def give_back(*_: object, released: bool, **__: object) -> bool:
+    def release(*_: object, released: bool, **__: object) -> bool:
         told.append(released)
         raise NoQuorum("nobody answers")
 
     monkeypatch.setattr(runner.Runner, "start", lambda *_: None)
     monkeypatch.setattr(runner.Runner, "wait", lambda _: ended)
-    monkeypatch.setattr(HeldRole, "give_back", give_back)
+    monkeypatch.setattr(HeldRole, "release", release)
     # Signals and timers would affect the test process.
     for name in ("listen", "defer_signals"):
         monkeypatch.setattr(Interruption, name, lambda *_, **__: None)
     held = held_role(tmp_path, "true")
     held.lock.write("job", 7)
     monkeypatch.setattr(Run, "acquire", lambda _: held)
-    assert (execute(held.job._replace(keep=keep), OPTIONS), told) == (code, given_back)
+    assert (execute(held.job._replace(keep=keep), OPTIONS), told) == (code, was_released)
     # Term 0 means that processes may still run.
-    assert held.lock.read() == (("job", 0 if ended.may_run_on else 7) if given_back else None)
+    assert held.lock.read() == (("job", 0 if ended.may_run_on else 7) if was_released else None)
 
 
 @pytest.mark.parametrize(

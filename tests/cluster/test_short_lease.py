@@ -45,7 +45,7 @@ def survives(run: subprocess.Popen[str], seconds: float) -> None:
         pytest.fail(f"the run has ended: {end(run, seconds)}")
 
 
-def gives_back(run: subprocess.Popen[str], role: str, witness: DevNode) -> None:
+def releases(run: subprocess.Popen[str], role: str, witness: DevNode) -> None:
     run.terminate()
     code, _, err = end(run)
     assert code == 128 + signal.SIGTERM, err
@@ -66,7 +66,7 @@ def test_the_agent_carries_the_renewals_while_serf_is_away(nodes, tmp_path):
         n1.spawn_serf()  # after leaving it knows no other node
         survives(run, OUTAGE_S)
         n1.kill_serf()
-        gives_back(run, "without-serf", n2)
+        releases(run, "without-serf", n2)
 
 
 def test_serf_carries_the_renewals_while_the_agent_is_away(nodes, tmp_path):
@@ -81,4 +81,4 @@ def test_serf_carries_the_renewals_while_the_agent_is_away(nodes, tmp_path):
         n2.pause_serf()  # the renewals have returned to the agent
         survives(run, 2)
         n2.resume()
-        gives_back(run, "without-agent", n3)
+        releases(run, "without-agent", n3)

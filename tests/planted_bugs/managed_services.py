@@ -98,10 +98,10 @@ def a_lost_role_stops_nothing(patch):
 
 @bug(_finds("G1", RECALL, **MANUAL))
 def the_lock_is_given_back_before_the_check(patch):
-    def give_back(decision, facts):
+    def release(decision, facts):
         return decision.with_task(BackgroundTask.RELEASE_LOCK) if facts.lock.lease else decision
 
-    alter_decisions(patch, Mode.STOPPING, give_back)
+    alter_decisions(patch, Mode.STOPPING, release)
 
 
 @bug(_finds("G1", CUT))

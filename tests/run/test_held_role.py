@@ -41,9 +41,9 @@ def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path)
     held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record, tenure=won)
     held.lock.write("job", 1)
     with cluster.without("n2", "n3"), pytest.raises(NoQuorum):
-        held.give_back(released=True, reason="")
+        held.release(released=True, reason="")
     assert held.lock.read() == ("job", 1)
-    assert held.give_back(released=True, reason="")
+    assert held.release(released=True, reason="")
     assert held.lock.read() is None
 
 

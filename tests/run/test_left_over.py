@@ -12,7 +12,7 @@ import pytest
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
-from polity_cli.run.left_over import AbandonedRoles, clear, give_back
+from polity_cli.run.left_over import AbandonedRoles, clear, release_abandoned
 from polity_cli.system.clock import Deadline
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
 from tests.support.needs import demand
@@ -46,7 +46,7 @@ def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simul
         with closing(run_locks.lock_run(*place, role, agent=cluster.folder)) as lock:
             lock.write(role, term)
     cluster.found_another("n4")
-    give_back(session, cluster.settings("n1"))
+    release_abandoned(session, cluster.settings("n1"))
     recalls = {done.order.role: done.order for done in cluster.done[2:]}
     assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
     for order in recalls.values():  # not released, because processes of the command may still run
@@ -68,7 +68,7 @@ def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path,
         lock = run_locks.lock_run(*place, role, agent=str(tmp_path))
         lock.write(role, 7)
         lock.close()
-    give_back(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)))
+    release_abandoned(session_of(**verdicts), SETTINGS._replace(state_dir=str(tmp_path)))
     assert {role for role, _, _ in run_locks.orphans(*place)} == {"silent", "quiet"}
     assert caplog.messages == ["released held, which was left held by an earlier process on n1"]
 

@@ -14,7 +14,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
-from polity_cli.run.left_over import give_back
+from polity_cli.run.left_over import release_abandoned
 
 _TICK_S = 0.5
 """How often to check for a signal. When systemd stops Serf, it waits for this process too."""
@@ -33,7 +33,7 @@ def reconcile(options: Options) -> int:
         session = invocation.connect()
         settings = invocation.settings
         session.suppress_hook_checks()
-        give_back(session, settings)
+        release_abandoned(session, settings)
         wait = partial(_sleep, invocation.interruption)
         try:
             # One query starts this command on all nodes, whose questions then wait in line at the hooks.

@@ -97,7 +97,7 @@ def _content(
         slot=job.slot,
         attempt=runs.slot_runs[-1].attempt if runs.slot_runs else None,
         attempts=[by_number[number] for number in sorted(by_number)],
-        given_back=run is not None and run.given_back,
+        was_released=run is not None and run.was_released,
         reason=reason,
         cause=cause,
         seconds=seconds,

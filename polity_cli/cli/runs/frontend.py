@@ -25,7 +25,7 @@ class TerminalFrontend(Frontend):
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
-        self._giving_back = self.interruption
+        self._releasing_role = self.interruption
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
@@ -33,7 +33,7 @@ class TerminalFrontend(Frontend):
 
     @property
     def was_signalled(self) -> bool:
-        return self._giving_back.has_heard
+        return self._releasing_role.has_heard
 
     @contextmanager
     def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
@@ -56,11 +56,11 @@ class TerminalFrontend(Frontend):
             progress.clear()
 
     @contextmanager
-    def giving_back(self, held: HeldRole) -> Iterator[Stop]:
+    def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
         slow = f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
         status = terminal.StatusLine()
         interruption = Interruption()
-        self._giving_back = interruption
+        self._releasing_role = interruption
         interruption.listen(lambda: status.draw(slow), has_asked=True)
         try:
             yield interruption

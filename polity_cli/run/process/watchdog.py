@@ -93,18 +93,18 @@ class Assignment(NamedTuple):
     role: str
     argv: Sequence[str]
     environment: Mapping[str, str]
-    """Variables for the command and for `give_back`, added to those of the runner."""
+    """Variables for the command and for `release_command`, added to those of the runner."""
     kill_grace_s: float
     locks: Sequence[int]
     """The descriptors of the run's lock, which the watchdog keeps while it lives."""
     resign: Sequence[str]
-    """The first words of the command line of `give_back`."""
+    """The first words of the command line of `release_command`."""
     stop_signal: int = signal.SIGTERM
     lock_name: str = ""
     linger_s: float = 0.0
     """How long background processes may keep running after the command exits, while the role is held."""
 
-    def give_back(self, term: str) -> list[str]:
+    def release_command(self, term: str) -> list[str]:
         """Return the command line that releases the role if the runner has died."""
         return [*self.resign, "--term", term, "--", self.role]
 
@@ -128,11 +128,11 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
     if watchdog.is_orphan and watchdog.survivors:
         _warn(cannot_end(watchdog.survivors))
     elif watchdog.is_orphan and watchdog.term:
-        _give_back(assignment, watchdog.term, ignored)
+        _release_role(assignment, watchdog.term, ignored)
     os._exit(0)
 
 
-def _give_back(assignment: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
+def _release_role(assignment: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
     """Replace this process with the command that releases the role.
 
     It inherits the locks, so that no other run of the role starts on this node until it has finished.
@@ -143,7 +143,7 @@ def _give_back(assignment: Assignment, term: str, ignored: Collection[int]) -> N
         os.close(1)  # stdout belongs to the command
         os.dup2(2, 1)
     restore_signals(ignored)
-    os.execv(assignment.resign[0], assignment.give_back(term))
+    os.execv(assignment.resign[0], assignment.release_command(term))
 
 
 class _CommandWatchdog:

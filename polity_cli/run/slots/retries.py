@@ -43,7 +43,7 @@ from polity_cli.errors import (
     SlotTaken,
 )
 from polity_cli.run.frontend import Frontend, not_started
-from polity_cli.run.held_role import check_given_back
+from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
@@ -365,7 +365,7 @@ class Attempts:
         )
         if outcome.verdict in (Verdict.VACANT, Verdict.GUARD, Verdict.NO_QUORUM):
             self._recalled = before
-        check_given_back(session, self._role, outcome)
+        check_released(session, self._role, outcome)
 
     def _seems_running(self, session: Session) -> bool:
         """Return whether the local voter shows the latest attempt as running. This sends no query."""

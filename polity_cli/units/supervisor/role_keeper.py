@@ -156,7 +156,7 @@ class RoleKeeper:
             if to_pause:
                 _restore_pause(held)
             try:
-                held.give_back(released=False, reason=self._with_cause(ended).reason)
+                held.release(released=False, reason=self._with_cause(ended).reason)
                 self._is_dropped = True
             except PolityError:
                 stop.wait(RETRY_S)

@@ -209,7 +209,7 @@ class WorkLockManager:
         held = self.renewals.held
         # The role may keep its term, so only the lock's log can record a changed definition.
         reason = self._release_reason(reasons.CHANGED if is_for_new_line else reasons.WORK_GONE)
-        return self._giving_back(lambda: self._lock.give_back(held, reason))
+        return self._releasing_role(lambda: self._lock.release(held, reason))
 
     def freeing(self, afterwards: Callable[[], None]) -> Task:
         """Free whichever locks this node has, except a pinned one."""
@@ -220,7 +220,7 @@ class WorkLockManager:
             afterwards()
             return kept
 
-        return self._giving_back(free)
+        return self._releasing_role(free)
 
     def awaiting_unpin(self) -> Task:
         """Wait for the unpin of a lock that this node kept.
@@ -261,8 +261,8 @@ class WorkLockManager:
     def _release_reason(self, usual: str) -> str:
         return reasons.WORK_KILLED if self.has_killed else usual
 
-    def _giving_back(self, give_back: Callable[[], str | None]) -> Task:
-        """Stop renewing, and try once to release. `give_back` returns the name of any lock that is kept."""
+    def _releasing_role(self, release: Callable[[], str | None]) -> Task:
+        """Stop renewing, and try once to release. `release` returns the name of any lock that is kept."""
         lock = lease_of(self.renewals) if self.renewals else None
 
         def attempt(_: Stop) -> str | PolityError | None:
@@ -270,16 +270,16 @@ class WorkLockManager:
                 self._node.ending.wait(RETRY_S)
             self._double_mounts.conclude(lock)
             try:
-                return give_back()
+                return release()
             except PolityError as error:
                 return error
 
         if self.renewals is not None:
             self.renewals.confirmer.stop()
             self.renewals = None
-        return Task(attempt, self._on_given_back)
+        return Task(attempt, self._on_released)
 
-    def _on_given_back(self, result: str | PolityError | None) -> None:
+    def _on_released(self, result: str | PolityError | None) -> None:
         self._lacks_polity = isinstance(result, NotFounded)
         if isinstance(result, NotFounded):  # do not wait: a standby may bootstrap the cluster
             result = None

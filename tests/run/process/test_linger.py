@@ -68,4 +68,4 @@ def test_a_child_ends_with_the_runner(start: Start, tmp_path: Path) -> None:
     runner.vanish()
     wait_until_gone(child)
     assert runner.watchdog.wait(TIMEOUT_S) == 0
-    assert runner.given_back.exists()
+    assert runner.was_released.exists()

@@ -31,7 +31,7 @@ def test_the_exit_status_is_reported(start: Start, text: str, code: int) -> None
     assert runner.ended() == code
     runner.order("done")
     runner.watchdog.wait(TIMEOUT_S)
-    assert not runner.given_back.exists(), "before `done` the runner has given it back"
+    assert not runner.was_released.exists(), "before `done` the runner has given it back"
 
 
 def test_nothing_starts_without_an_order(start: Start, tmp_path: Path) -> None:
@@ -234,7 +234,7 @@ def test_a_process_of_another_user_is_named_and_the_role_is_not_given_back(
     try:
         runner.vanish()
         runner.watchdog.wait(TIMEOUT_S)
-        assert not runner.given_back.exists(), "that would tell other nodes that nothing runs any more"
+        assert not runner.was_released.exists(), "that would tell other nodes that nothing runs any more"
         assert is_running(pid)
         assert f"polity: cannot kill sleep (process {pid}, user root). " in capfd.readouterr().err
     finally:
@@ -250,7 +250,7 @@ def test_when_the_runner_is_dead_the_command_is_ended_and_the_role_given_back(
     runner.vanish()
     wait_until_gone(pid)
     runner.watchdog.wait(TIMEOUT_S)
-    assert runner.given_back.exists()
+    assert runner.was_released.exists()
 
 
 def test_when_the_runner_dies_after_the_command_the_role_is_given_back_too(start: Start) -> None:
@@ -259,7 +259,7 @@ def test_when_the_runner_dies_after_the_command_the_role_is_given_back_too(start
     assert runner.ended() == 0
     runner.vanish()
     runner.watchdog.wait(TIMEOUT_S)
-    assert runner.given_back.exists()
+    assert runner.was_released.exists()
 
 
 def test_signals_do_not_end_the_watchdog(start: Start) -> None:

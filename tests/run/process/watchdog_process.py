@@ -1,7 +1,7 @@
-"""A watchdog as a program. Its arguments are `ORDERS,EVENTS,LOCK KILL_GRACE LINGER GIVE_BACK CMD...`.
+"""A watchdog as a program. Its arguments are `ORDERS,EVENTS,LOCK KILL_GRACE LINGER RELEASE CMD...`.
 
 `polity run` forks its watchdog. In a process of its own it can run as another user or in a namespace. The
-first words are descriptors, GIVE_BACK is Python code.
+first words are descriptors, RELEASE is Python code.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import sys
 
 from polity_cli.run.process.watchdog import Assignment, serve
 
-fds, kill_grace_s, linger_s, give_back, *argv = sys.argv[1:]
+fds, kill_grace_s, linger_s, release, *argv = sys.argv[1:]
 orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
-assignment = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", give_back])
+assignment = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", release])
 serve(assignment._replace(linger_s=float(linger_s)), orders, events)

@@ -38,8 +38,8 @@ class Runner:
         self.events, events = os.pipe()
         self.lock_path = folder / "lock"
         lock = os.open(self.lock_path, os.O_RDWR | os.O_CREAT)
-        self.given_back = folder / "given-back"
-        give_back = f"import os; os.close(os.open({str(self.given_back)!r}, os.O_CREAT))"
+        self.was_released = folder / "given-back"
+        release = f"import os; os.close(os.open({str(self.was_released)!r}, os.O_CREAT))"
         self._heard = b""
         self.watchdog = subprocess.Popen(
             [
@@ -50,7 +50,7 @@ class Runner:
                 f"{orders},{events},{lock}",
                 str(kill_grace_s),
                 str(linger_s),
-                give_back,
+                release,
                 *argv,
             ],
             pass_fds=(orders, events, lock),

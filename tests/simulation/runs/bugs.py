@@ -96,12 +96,12 @@ def the_end_is_noted_before_the_command_has_ended(patch: Patch) -> None:
 
 @bug
 def an_unused_role_is_given_back_as_released(patch: Patch) -> None:
-    shipped = HeldRole.give_back
+    shipped = HeldRole.release
 
-    def give_back(self: HeldRole, *, released: bool, **rest: Any) -> bool:
+    def release(self: HeldRole, *, released: bool, **rest: Any) -> bool:
         return shipped(self, released=True, **rest)
 
-    patch.setattr(HeldRole, "give_back", give_back)
+    patch.setattr(HeldRole, "release", release)
 
 
 @bug
@@ -131,12 +131,12 @@ def voters_do_not_learn_of_the_slot(patch: Patch) -> None:
 
 @bug
 def a_slot_is_freed_although_its_command_began(patch: Patch) -> None:
-    shipped = HeldRole.give_back
+    shipped = HeldRole.release
 
-    def give_back(self: HeldRole, *, spares_slot: bool, **rest: Any) -> bool:
+    def release(self: HeldRole, *, spares_slot: bool, **rest: Any) -> bool:
         return shipped(self, spares_slot=True, **rest)
 
-    patch.setattr(HeldRole, "give_back", give_back)
+    patch.setattr(HeldRole, "release", release)
 
 
 @bug
@@ -204,7 +204,7 @@ DIRECTED = {
         Incident(0.5, "n0", Kind.REACH_FEW, ("n2",)),
         RunPlan(1.0, "n0"),
         Incident(10.0, "n0", Kind.CLEAR),
-        Incident(11.0, "n0", Kind.GIVE_BACK),
+        Incident(11.0, "n0", Kind.RELEASE),
         Incident(13.0, "n0", Kind.PART, ("n1",)),
         RunPlan(14.0, "n2"),
     ),
@@ -299,7 +299,7 @@ UNUSED_SLOTS = (
         Incident(1.1, "n0", Kind.REACH_FEW, ("n2",)),
         RunPlan(1.3, "n1", slot="monday"),
         Incident(14.2, "n0", Kind.CLEAR),
-        Incident(15.0, "n0", Kind.GIVE_BACK),
+        Incident(15.0, "n0", Kind.RELEASE),
     ),
 )
 """The first winner of the slot begins no command, and then another node asks."""

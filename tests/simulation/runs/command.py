@@ -80,7 +80,7 @@ class FakeWatchdog:
         self._await({"done", "orphan"})
         if "done" not in self._orders:
             held = self._held
-            words = assignment_of(held.job, held.node, held.lock).give_back(str(held.tenure.term))
+            words = assignment_of(held.job, held.node, held.lock).release_command(str(held.tenure.term))
             resign.main(words[5:], standalone_mode=False)
 
     def _run(self) -> None:

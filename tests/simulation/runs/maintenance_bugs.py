@@ -206,7 +206,7 @@ def _run_reads_first(patch: Patch) -> None:
         return shipped(self, session, lock)
 
     patch.setattr(Run, "_win", win)
-    patch.setattr(Run, "_give_back_if_barred", lambda *_: None)
+    patch.setattr(Run, "_release_if_barred", lambda *_: None)
 
 
 @bug(
@@ -325,7 +325,7 @@ _TWO_SEATS = service("n0", seats=2), service("n1", 2.0, seats=2)
 
 @bug("P1", script_of(_TWO_SEATS[0], _TWO_SEATS[1]._replace(stalls=_LATE), pause_of(SERVICE, 3.0)))
 def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
-    shipped = Run._give_back_if_barred
+    shipped = Run._release_if_barred
 
     def as_first_seat(self: Run, session: Session, held) -> None:
         job, self.job = self.job, self.job._replace(seat=1)
@@ -334,7 +334,7 @@ def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
         finally:
             self.job = job
 
-    patch.setattr(Run, "_give_back_if_barred", as_first_seat)
+    patch.setattr(Run, "_release_if_barred", as_first_seat)
 
 
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 4.0)))

@@ -453,7 +453,7 @@ def draw(seed):
     nodes = [f"n{i}" for i in range(5 if seed % 3 == 2 else 3)]
     incidents, has_agents = [], rng.random() < 0.85
     cuts = (Kind.ISOLATE_HOLDER, Kind.ISOLATE_HOLDER, Kind.CUT_OFF_HOLDER, Kind.SCATTER, Kind.LOSE)
-    others = (Kind.KILL_RUNNER, Kind.KILL_RUNNER, Kind.STOP, Kind.RECALL, Kind.GIVE_BACK, *Act)
+    others = (Kind.KILL_RUNNER, Kind.KILL_RUNNER, Kind.STOP, Kind.RECALL, Kind.RELEASE, *Act)
     for _ in range(rng.randrange(4, 12)):
         at_s, lasts_s = rng.uniform(0.5, 45.0), rng.choice((1.0, 7.0, 22.0))
         node = rng.choice((HOLDER, rng.choice(nodes)))

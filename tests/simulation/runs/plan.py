@@ -110,7 +110,7 @@ class Kind(Enum):
     REPORT_FAILED = "Serf shows it as failed, although it reaches all others"
     CUT_OFF_HOLDER = "the holder is cut off, and a user recalls the role"
     ISOLATE_HOLDER = "the holder is cut off"
-    GIVE_BACK = "its agent gives back roles of killed runs"
+    RELEASE = "its agent gives back roles of killed runs"
     REPLACE = "a user replaces all voters; to: the new ones"
     RECALL = "a user recalls the role"
     TRANSFER = "a user transfers the role; to: a node"
@@ -186,7 +186,7 @@ _PROCESSES = (
     Kind.KILL_BOTH,
     Kind.KILL_BOTH,
 )
-_RECALLS = (Kind.RECALL, Kind.CUT_OFF_HOLDER, Kind.GIVE_BACK)
+_RECALLS = (Kind.RECALL, Kind.CUT_OFF_HOLDER, Kind.RELEASE)
 _BY_HAND = (Kind.TRANSFER, Kind.TRANSFER, Kind.ELECT)
 
 
@@ -283,7 +283,7 @@ def _draw_without_takeover(seed: int, rng: Random) -> Schedule:
     every(rng.choice((20.0, 60.0)), (Kind.CRASH, Kind.PAUSE), nodes)
     every(rng.choice((15.0, 45.0)), (Kind.CUT_OFF_HOLDER,), nodes)
     every(rng.choice((15.0, 45.0)), (Kind.REPORT_FAILED,), nodes)
-    every(rng.choice((5.0, 15.0, 60.0)), (Kind.GIVE_BACK,), runners)
+    every(rng.choice((5.0, 15.0, 60.0)), (Kind.RELEASE,), runners)
     every(rng.choice((10.0, 30.0, 90.0)), (Kind.RECALL,), nodes)
     if shape == "5":
         every(rng.choice((20.0, 60.0)), (Kind.REPLACE,), nodes)

@@ -117,7 +117,7 @@ PLANTED = {
                 Incident(41.0, "n0", Kind.KILL_BOTH),
                 Incident(42.0, "n0", Kind.CLEAR),
                 Incident(42.0, "n2", Kind.PART, ("n2",)),
-                Incident(43.0, "n0", Kind.GIVE_BACK),
+                Incident(43.0, "n0", Kind.RELEASE),
                 Incident(50.0, "n0", Kind.PART, ("n0",)),
                 line_on("n1", 60.0),
             ),

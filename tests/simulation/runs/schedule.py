@@ -27,7 +27,7 @@ from polity_cli.errors import PolityError
 from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import command_runs, runner
-from polity_cli.run.left_over import give_back
+from polity_cli.run.left_over import release_abandoned
 from polity_cli.run.queue import PLACE_S
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
@@ -274,8 +274,8 @@ class Simulation:
                         self._ask(node, lambda session: session.recall(ROLE))
             case Kind.REPLACE:
                 self._ask(node, lambda session: _replace_voters(session, incident.to))
-            case Kind.GIVE_BACK:
-                self._ask(node, self._give_back)
+            case Kind.RELEASE:
+                self._ask(node, self._release)
             case Kind.RECALL:
                 self._ask(node, lambda session: session.recall(ROLE))
             case Kind.TRANSFER:
@@ -307,9 +307,9 @@ class Simulation:
         work = FailoverService(settings, self._calm).run
         self._helpers.append(Process(self.environment.net, f"agent {node}", node, work))
 
-    def _give_back(self, session: Session) -> None:
+    def _release(self, session: Session) -> None:
         settings = load(state_dir=self.environment.folder, config=os.devnull)
-        give_back(session, settings)
+        release_abandoned(session, settings)
 
     def _finish(self) -> None:
         """End all faults and runs, and check the promises."""
@@ -330,7 +330,7 @@ class Simulation:
         if stuck := [call.name for call in self.calls if not call.is_over]:
             raise Violation(f"L: these runs do not end: {', '.join(stuck)}")
         for node in nodes:
-            self._apply_incident(Incident(0.0, node, Kind.GIVE_BACK))
+            self._apply_incident(Incident(0.0, node, Kind.RELEASE))
         net.run(net.now_s + _CALM_S)
         if self.schedule.ends_vacant:
             # With `wait`, because a node that has missed several terms may not learn the outcome of its first

@@ -149,7 +149,7 @@ class Week(Simulation):
         match incident.kind:
             case Kind.TEND:
                 if net.is_up(node):
-                    self._ask(node, self._give_back)
+                    self._ask(node, self._release)
                 return
             case Kind.SLOW:
                 self._slow = incident.to

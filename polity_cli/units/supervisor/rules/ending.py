@@ -47,7 +47,7 @@ SLOW_STOP_S = 90.0
 _LAST_ATTEMPTS = 2
 """How often an exiting supervisor tries to release the lock. The next supervisor tries again."""
 _MAY_GET_LOCK = (BackgroundTask.TAKE_LOCK, BackgroundTask.RESUME_LOCK)
-_BEFORE_GIVING_BACK = (
+_BEFORE_RELEASING = (
     *_MAY_GET_LOCK,
     BackgroundTask.NOTE_UNFIT,
     BackgroundTask.DROP_ROLE,
@@ -240,7 +240,7 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.lock.failures:
         showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
     resting = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
-    if decision := _giving_back(resting, facts):
+    if decision := _releasing_role(resting, facts):
         is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
         return request_rules.without_work(decision, facts) if is_stalled else decision
     state = RuleState(state.mode, facts.now_s, stopped_s=state.stopped_s)
@@ -273,10 +273,10 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     resting = Decision(
         state, SupervisorStatus(text, Phase.UNFIT, why, INFO), NO_TIMERS, ResourceRequest(ResourceGoal.LET_GO)
     )
-    giving_back = _giving_back(resting, facts)
-    if giving_back is None and facts.must_end:
+    releasing_role = _releasing_role(resting, facts)
+    if releasing_role is None and facts.must_end:
         return Transition(Mode.ENDED, state, "exits, because it was asked to")
-    decision = giving_back or resting
+    decision = releasing_role or resting
     if facts.role.lease is not None:
         return decision._replace(showing=SupervisorStatus(text, Phase.STOPPING))
     if facts.pending is None:
@@ -290,10 +290,10 @@ def ended(state: RuleState, facts: Facts) -> Decision:
     return Decision(state._replace(stopped_s=0.0), SupervisorStatus(text), Timers())
 
 
-def _giving_back(decision: Decision, facts: Facts) -> Decision | None:
+def _releasing_role(decision: Decision, facts: Facts) -> Decision | None:
     """Release the lock and then the role, even if the first step fails. Return None when both are done."""
     lock = facts.lock
-    if any(task in facts.busy for task in _BEFORE_GIVING_BACK):
+    if any(task in facts.busy for task in _BEFORE_RELEASING):
         return decision
     if lock.is_owed and not lock.failures:
         ends_work = decision.state.stopping.ends_work

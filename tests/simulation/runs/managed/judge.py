@@ -172,7 +172,7 @@ class MemberJudge:
         else:
             self._period_ends_s = -inf  # as with Docker
 
-    def on_giving_back(self, reason):
+    def on_releasing(self, reason):
         for number, (failure, _) in enumerate(self._failures, 1):
             counted = self._failures[:number][-self._machine.job.health.retries :]
             if failure in reason and any(is_early for _, is_early in counted):

@@ -98,8 +98,8 @@ def _listen_in(patch, here):
 
     before(files, "replace", on_file)
     before(Reporter, "_send", lambda reporter: here().judge.on_report(reporter._work))
-    before(WorkLock, "give_back", lambda *_: here().on_lock_release())
-    before(HeldRole, "give_back", lambda _, reason, **__: here().judge.on_giving_back(reason))
+    before(WorkLock, "release", lambda *_: here().on_lock_release())
+    before(HeldRole, "release", lambda _, reason, **__: here().judge.on_releasing(reason))
 
 
 def _replace_in_units(patch, shipped, stand_in):
