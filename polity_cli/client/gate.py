@@ -98,7 +98,7 @@ def admitted(
                 if is_yielding:
                     own.step_aside()
                 else:
-                    own.line_up(rank_s)
+                    own.enqueue(rank_s)
                 if voters.stop.is_set() or (left_s := started_s + wait_s - monotonic()) <= 0:
                     break
                 on_wait(f"other polity commands on {session.node} are ahead in the queue")
@@ -157,7 +157,7 @@ class _Gate:
         self._sign = _Heartbeat()
         self._came_s = self._sign_seen_s = monotonic()
 
-    def line_up(self, rank_s: float) -> None:
+    def enqueue(self, rank_s: float) -> None:
         """Wait behind the commands with an earlier rank, unless in line already. Raises OSError."""
         if not self._rank:
             self._take_rank(2 + max(0, int(rank_s * _RANKS_PER_S)))

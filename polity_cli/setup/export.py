@@ -30,7 +30,7 @@ fi
 )"""
 
 
-class AddLine(NamedTuple):
+class AddCommand(NamedTuple):
     """The command that sets a role up as it is here. `options` are the stored ones, by name."""
 
     role: str
@@ -38,18 +38,20 @@ class AddLine(NamedTuple):
     options: Mapping[str, str] = {}
 
 
-def add_lines() -> Iterator[AddLine]:
+def add_commands() -> Iterator[AddCommand]:
     """Yield the services first, because a job may run with a service."""
     for service in ManagedService.all():
-        line = SupervisorCommand.of(service.command())
-        if line.program:
-            yield AddLine(service.definition().role, ["polity", *line.add_words()], options_in(line.options))
+        command = SupervisorCommand.of(service.command())
+        if command.program:
+            yield AddCommand(
+                service.definition().role, ["polity", *command.add_words()], options_in(command.options)
+            )
     for units in JobUnits.all():
         if job := units.definition():
-            yield AddLine(job.role, ["polity", *job.add_words()], job.options)
+            yield AddCommand(job.role, ["polity", *job.add_words()], job.options)
 
 
-def script(lines: Sequence[AddLine], not_carried: Sequence[str]) -> str:
+def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
     """Return a script for any POSIX shell, which may read it from stdin. It goes on if a line fails."""
     comments = [_START]
     if not_carried:

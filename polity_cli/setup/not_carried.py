@@ -17,7 +17,7 @@ from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.jobs.definition import LOCATION, JobDefinition
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.serf.config import read_serf_config
-from polity_cli.setup.export import AddLine
+from polity_cli.setup.export import AddCommand
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
@@ -32,10 +32,10 @@ _USE_OF_POLITY = re.compile(r"^[^#;\n]*\bpolity(_cli)?\s+(run|elect|guard|watch)
 _SETTING = re.compile(r"^[ \t]*[^#;\s].*", re.MULTILINE)
 
 
-def not_carried(lines: Sequence[AddLine]) -> list[str]:
+def not_carried(lines: Sequence[AddCommand]) -> list[str]:
     """Return one sentence for each such thing. Raises Unfit."""
     return [
-        *_without_line(),
+        *_without_add_command(),
         *_files_of_units(),
         *_idle_supervisors(),
         *_changes_to_jobs(),
@@ -47,7 +47,7 @@ def not_carried(lines: Sequence[AddLine]) -> list[str]:
     ]
 
 
-def _without_line() -> Iterator[str]:
+def _without_add_command() -> Iterator[str]:
     for service in ManagedService.all():
         if not SupervisorCommand.of(service.command()).program:
             yield f"{service.supervisor_file}: `polity service add` did not write it, or it cannot be read"
@@ -136,14 +136,14 @@ def _files_for_jobs() -> Iterator[str]:
                 yield f"{path}: settings that apply to jobs"
 
 
-def _values_of_this_node(lines: Sequence[AddLine]) -> Iterator[str]:
+def _values_of_this_node(lines: Sequence[AddCommand]) -> Iterator[str]:
     for line in lines:
         names = [f"--{name.replace('_', '-')}" for name in line.options if name in _OF_THE_NODE]
         if names:
             yield f"{line.role} uses {', '.join(names)}: another node may need other values"
 
 
-def _configuration(lines: Sequence[AddLine]) -> Iterator[str]:
+def _configuration(lines: Sequence[AddCommand]) -> Iterator[str]:
     paths = {config_path(None, os.environ), *(line.options.get("config", "") for line in lines)}
     for path in sorted(paths - {""}):
         try:

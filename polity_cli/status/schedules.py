@@ -46,7 +46,7 @@ class ReportedSchedule(NamedTuple):
 def schedules_of(facts: RoleFacts, now_s: float) -> list[ReportedSchedule]:
     """Return the schedules by which a job is due, the newest first."""
     nodes_by_times = defaultdict(list)
-    for found in _nodes_with_a_line(facts, now_s):
+    for found in _nodes_with_cron_line(facts, now_s):
         nodes_by_times[_meaning(found.work.line), found.work.zone].append(found)
     if not nodes_by_times and facts.use and facts.use.line:
         return [
@@ -96,16 +96,16 @@ def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
     return None
 
 
-def _nodes_with_a_line(facts: RoleFacts, now_s: float) -> list[Reported]:
+def _nodes_with_cron_line(facts: RoleFacts, now_s: float) -> list[Reported]:
     """Return the nodes that still have a cron line for the job, or else the node that last had one."""
-    current = [found for found in facts.reported if found.work.line and _still_has_line(found, now_s)]
+    current = [found for found in facts.reported if found.work.line and _still_has_cron_line(found, now_s)]
     if current or not facts.reported:
         return current
     called_last = sorted(facts.reported, key=lambda found: found.work.called_at)[-1]
     return [called_last] if called_last.work.line else []
 
 
-def _still_has_line(found: Reported, now_s: float) -> bool:
+def _still_has_cron_line(found: Reported, now_s: float) -> bool:
     """Say False for a crontab that has skipped a time. Nobody tells polity when a line leaves a crontab."""
     times = times_at(found.work.line, found.work.zone, now_s)
     if _is_added(found) or times is None:

@@ -189,7 +189,7 @@ class News:
         until_s = monotonic() + timeout_s
         self._connect()
         link = self._link
-        with stop.waking(partial(self._wake, subscription)), self._in_line(subscription):
+        with stop.waking(partial(self._wake, subscription)), self._queued(subscription):
             while True:
                 with self._lock:
                     self._reader = self._reader or subscription
@@ -214,7 +214,7 @@ class News:
             self._link.close()
 
     @contextmanager
-    def _in_line(self, subscription: Subscription) -> Iterator[None]:
+    def _queued(self, subscription: Subscription) -> Iterator[None]:
         try:
             with self._lock:
                 self._waiting.add(subscription)

@@ -256,10 +256,10 @@ class ManagedService(NamedTuple):
 
     def definition(self) -> Definition:
         """Read what is tied. Without the supervisor's file, that is a guess from the tie's name."""
-        line = SupervisorCommand.of(self.command())
-        if not line.program:
+        command = SupervisorCommand.of(self.command())
+        if not command.program:
             return Definition(self.stem, (self.unit,))
-        return line.definition(default_role=self.stem)
+        return command.definition(default_role=self.stem)
 
     @property
     def condition(self) -> str:

@@ -35,18 +35,18 @@ class PendingChange(NamedTuple):
     """Why the rollback has not been completed."""
 
     @property
-    def line(self) -> SupervisorCommand:
+    def supervisor_command(self) -> SupervisorCommand:
         return SupervisorCommand.of(self.command)
 
     @property
-    def previous_line(self) -> SupervisorCommand:
+    def previous_supervisor_command(self) -> SupervisorCommand:
         return SupervisorCommand.of(self.previous_command)
 
     @property
     def added_units(self) -> list[str]:
         """The units that the change brings into the service group."""
-        kept = self.previous_line.units if self.previous_command else self.running
-        return [unit for unit in self.line.units if unit not in kept]
+        kept = self.previous_supervisor_command.units if self.previous_command else self.running
+        return [unit for unit in self.supervisor_command.units if unit not in kept]
 
     @property
     def adopted(self) -> list[str]:
@@ -62,9 +62,12 @@ class PendingChange(NamedTuple):
             return False
         return all(unit in self.running for unit in self.added_units)
 
-    def leads_to(self, line: SupervisorCommand) -> bool:
-        """Return whether `line` is the new definition. A process may know its program by another path."""
-        return (line.options, line.units) == (self.line.options, self.line.units)
+    def leads_to(self, command: SupervisorCommand) -> bool:
+        """Return whether `command` is the new definition. A process may know its program by another path."""
+        return (command.options, command.units) == (
+            self.supervisor_command.options,
+            self.supervisor_command.units,
+        )
 
 
 def read(service: ManagedService) -> PendingChange | None:

@@ -13,7 +13,7 @@ from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.setup.export import AddLine, script
+from polity_cli.setup.export import AddCommand, script
 from tests.setup.paper_node import paper_node
 from tests.support.needs import demand
 from tests.support.shapes import mismatches
@@ -183,14 +183,14 @@ def test_the_generated_lines_have_each_option():
 @settings(max_examples=settings().max_examples // 4)
 @given(words=st.lists(TEXT | TEXT.map("--x={}".format), min_size=8, max_size=12), role=TEXT, note=TEXT)
 def test_text_stays_text(shell, recorder, words, role, note):
-    text = script([AddLine(role, ["polity", *words])], [f"{note}\npolity from a comment \\"])
+    text = script([AddCommand(role, ["polity", *words])], [f"{note}\npolity from a comment \\"])
     assert text.replace("\n", "").isprintable()
     done, calls = run(text.encode(), recorder, shell)
     assert (done.returncode, done.stdout, done.stderr, calls) == (0, b"", b"", [words])
 
 
 def lines_for(*roles):
-    return [AddLine(role, ["polity", "service", "add", f"--role={role}"]) for role in roles]
+    return [AddCommand(role, ["polity", "service", "add", f"--role={role}"]) for role in roles]
 
 
 @pytest.mark.parametrize("shell", SHELLS)

@@ -186,7 +186,7 @@ def test_compose_is_told_the_named_services_because_they_activate_their_profiles
     monkeypatch.setattr(systemd, "run", lambda *words, **_: answers[" ".join(words[2:])])
     state = unit("docker compose up -d db", ActiveState="inactive")
     with pytest.raises(BadInput, match="restart policy"):
-        kind_of(SHOP, state).check_in_line(ALONE, state)
+        kind_of(SHOP, state).check_in_definition(ALONE, state)
 
 
 def test_the_engine_of_root_is_not_asked_for_the_stack_of_another(tmp_path):
@@ -262,9 +262,9 @@ def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
 
 def test_add_finds_a_restart_policy_before_any_container_has_it(docker):
     docker.config = "services:\n  db:\n    restart: 'no'\n  web:\n    image: a\n    restart: always\n"
-    kind_of(SHOP, STOPPED).check_in_line(WITH_ENGINE, STOPPED)
+    kind_of(SHOP, STOPPED).check_in_definition(WITH_ENGINE, STOPPED)
     with pytest.raises(BadInput) as caught:
-        kind_of(SHOP, STOPPED).check_in_line(ALONE, STOPPED)
+        kind_of(SHOP, STOPPED).check_in_definition(ALONE, STOPPED)
     assert " for web in " in caught.value.hint
 
 
@@ -321,4 +321,4 @@ def test_a_supervisor_does_not_wait_for_its_own_member():
 @pytest.mark.parametrize("units", [(SHOP, DOCKER), (DOCKER, "srv.mount", SHOP)])
 def test_the_engine_comes_between_the_mounts_and_the_stack(units):
     with pytest.raises(BadInput):
-        kind_of(SHOP, STOPPED).check_in_line(Definition("shop", units), STOPPED)
+        kind_of(SHOP, STOPPED).check_in_definition(Definition("shop", units), STOPPED)

@@ -158,10 +158,10 @@ def _carry_out(
     with nullcontext() if dry_run else layout.changing():
         service, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
         job = job._replace(role=definition.role)
-        line = SupervisorCommand.for_add(
+        command = SupervisorCommand.for_add(
             own_program(), job, definition, lasting_location(invocation.options.location)
         )
-        _warn(definition, states, line.options)
+        _warn(definition, states, command.options)
         for warning in environment_warnings(invocation.settings, "the service"):
             terminal.say(f"warning: {warning}")
         session = _checked_session(invocation, service, definition, is_optional=dry_run)
@@ -169,15 +169,15 @@ def _carry_out(
             uninstall.settle(service, definition)
             states = inspection.look(definition.units)
         plan = plan_for(
-            service, line.command, states, lambda: Adoption(job).obstacle(session) if session else ""
+            service, command.command, states, lambda: Adoption(job).obstacle(session) if session else ""
         )
-        if session is not None and not dry_run and health_trial.is_due(service, line, plan):
+        if session is not None and not dry_run and health_trial.is_due(service, command, plan):
             for warning in health_trial.run(session, service, job, definition, plan):
                 terminal.say(f"warning: {warning}")
         if session is not None and not dry_run:  # one may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
         invocation.close()
-        changes = layout.plan(service, layout.wanted_files(service, line.command))
+        changes = layout.plan(service, layout.wanted_files(service, command.command))
         data = {
             **facts_of(definition),
             "role": job.role,
@@ -195,7 +195,7 @@ def _carry_out(
         known = rivals.members_so_far(service)
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
-        change = _install(service, line, definition, changes, plan)
+        change = _install(service, command, definition, changes, plan)
     outcome, text = _await_result(watcher, service, change)
     if outcome is not AddOutcome.STANDING_BY and rivals.has_new_exclusive(definition, known):
         invocation.restart_clock()
@@ -246,7 +246,7 @@ def _announce_undo(warning: str) -> None:
 
 def _install(
     service: ManagedService,
-    line: SupervisorCommand,
+    command: SupervisorCommand,
     definition: Definition,
     files: FileChanges,
     plan: ServicePlan,
@@ -256,8 +256,8 @@ def _install(
     Returns the change, if the supervisor may still roll it back. Raises PolityError.
     """
     before = service.definition()
-    former_line = SupervisorCommand.of(service.command())
-    change = rollback.prepare(service, line, plan)
+    former_command = SupervisorCommand.of(service.command())
+    change = rollback.prepare(service, command, plan)
     if change is None:
         pending_change.delete(service)
     else:  # written first, so that an interrupted command leaves no new definition without it
@@ -265,9 +265,11 @@ def _install(
     install.add(service, definition, files, plan)
     mirrors.forget_former(before, definition)
     had_fence = before.fence == Fence.DISK
-    if definition.fence != Fence.DISK and (news := disk_fence.leave(line, definition, had_fence=had_fence)):
+    if definition.fence != Fence.DISK and (
+        news := disk_fence.leave(command, definition, had_fence=had_fence)
+    ):
         terminal.say(news)
-    if news := renaming.retire_former_role(former_line, line):
+    if news := renaming.retire_former_role(former_command, command):
         terminal.say(news)
     return change
 

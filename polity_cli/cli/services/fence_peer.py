@@ -41,7 +41,7 @@ def fence_peer() -> int:
 def _answer(resource: str) -> str:
     note = Note.load(resource)
     service = service_of_role(note.role)
-    line = SupervisorCommand.of(service.command() if service else [])
-    location = Location(*(line.value(name.replace("_", "-")) for name in Location._fields))
+    command = SupervisorCommand.of(service.command() if service else [])
+    location = Location(*(command.value(name.replace("_", "-")) for name in Location._fields))
     with closing(Client(location.settings())) as client:
         return handler.answer(client, note if service else note._replace(role=""))

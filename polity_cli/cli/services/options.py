@@ -53,7 +53,7 @@ def with_service_definition(function: Function) -> Function:
             interfaces=given.pop("interface"),
             prefer=given.pop("prefer"),
         )
-        admission.check_line(definition, lease, seats)
+        admission.check_definition(definition, lease, seats)
         job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
         job = job._replace(seats=seats, unit=definition.text, prefer=definition.prefer or "")
         return function(job=job, definition=definition, **given)

@@ -66,7 +66,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         unmanaged = {"outcome": "not_tied", "unit": name, "members": [name], "files": [], "retired": False}
         return Answer(unmanaged, f"{name} is not managed by polity on this node")
     definition = target.definition
-    options = options_in(target.line.options)
+    options = options_in(target.supervisor_command.options)
     changes = layout.plan(target.service, {})
     data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
     state_of(target.service).check_unpinned()
@@ -91,7 +91,9 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
             )
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
-        if news := disk_fence.leave(target.line, definition, had_fence=definition.fence == Fence.DISK):
+        if news := disk_fence.leave(
+            target.supervisor_command, definition, had_fence=definition.fence == Fence.DISK
+        ):
             sentences.append(news)
     uninstall.delete_tombstone(target.service)
     if keeps_running:

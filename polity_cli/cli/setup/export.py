@@ -8,7 +8,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option
-from polity_cli.setup.export import add_lines, script
+from polity_cli.setup.export import add_commands, script
 from polity_cli.setup.not_carried import not_carried
 from polity_cli.units.guards import inspection
 
@@ -33,19 +33,19 @@ def export(as_json: bool) -> int:
     """
     with open_invocation("export", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=False)
-        lines = list(add_lines())
+        lines = list(add_commands())
         notes = not_carried(lines)
         text = script(lines, notes)
         if not as_json:
-            _say_notes(notes, has_lines=bool(lines))
+            _say_notes(notes, has_commands=bool(lines))
         if sys.stdout is not None:  # a shell must get the bytes that the units have
             sys.stdout.reconfigure(encoding=sys.getfilesystemencoding())  # type: ignore[union-attr]
         data = {"roles": [line.role for line in lines], "script": text + "\n", "not_carried": notes}
         return invocation.report(Answer(data, text))
 
 
-def _say_notes(notes: list[str], *, has_lines: bool) -> None:
-    if not has_lines:
+def _say_notes(notes: list[str], *, has_commands: bool) -> None:
+    if not has_commands:
         terminal.say("polity: this node has no services or jobs to export")
     if notes:
         terminal.say("polity: the script does not include the following, so check them on the new node:")

@@ -64,17 +64,17 @@ def _needed_units(
 ) -> Iterator[Advice]:
     for name, state, member in _reached(moving, _NEEDS):
         if is_mount(name):
-            units = _line_with(name, definition, is_needed=True)
-            remedy = f"run {_add_line(units, _with_fence(definition, options))}" if units else _REORDER
+            units = _units_with(name, definition, is_needed=True)
+            remedy = f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER
             yield Advice(
                 f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",
                 f"for a shared disk, {remedy}",
             )
-        elif _leaves_work(name, state) and (units := _line_with(name, definition, is_needed=True)):
+        elif _leaves_work(name, state) and (units := _units_with(name, definition, is_needed=True)):
             yield Advice(
                 f"{member} needs {name}, which stays active when the role moves",
-                f"if it should be active on only one node, run {_add_line(units, options)}",
+                f"if it should be active on only one node, run {_add_command(units, options)}",
             )
 
 
@@ -100,8 +100,8 @@ def _dependent_units(
                 f"{name} needs {member}, but also runs on a standby", _hint_for_job(name, member, definition)
             )
         elif not is_task(state) and name.endswith((".service", ".mount")):
-            units = _line_with(name, definition, is_needed=False)
-            remedy = f"run {_add_line(units, options)}" if units else _REORDER
+            units = _units_with(name, definition, is_needed=False)
+            remedy = f"run {_add_command(units, options)}" if units else _REORDER
             yield Advice(
                 f"{name} needs {member} and stops with it, but will not start on the new node after a "
                 "failover",
@@ -116,7 +116,7 @@ def _hint_for_job(job: str, member: str, definition: Definition) -> str:
     return f"it starts before {member}, so run its command in ExecStartPre= of that unit instead"
 
 
-def _line_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
+def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
     """Return the units with one more, in an order that `add` accepts; none if there is no such order.
 
     A unit that a member needs comes as early as it can, and any other as late.
@@ -155,7 +155,7 @@ def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]
     return [*others, "--fence=manual"]
 
 
-def _add_line(units: Sequence[str], options: Sequence[str]) -> str:
+def _add_command(units: Sequence[str], options: Sequence[str]) -> str:
     shown = [option for option in options if option != "--max=1"]
     return f"`{shlex.join(['polity', 'service', 'add', *units, *shown])}`"
 

@@ -23,9 +23,9 @@ _LAST_RESORT = _FIND_SESSIONS + Path(__file__).with_name("last_resort.sh").read_
 
 def supervisor(service: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
     """Return the unit of the supervisor, which runs `command`."""
-    line = SupervisorCommand.of(command)
-    definition = line.definition(default_role=service.stem)
-    bounds = Bounds.of_lease(int(line.values("lease")[-1]))
+    supervisor_command = SupervisorCommand.of(command)
+    definition = supervisor_command.definition(default_role=service.stem)
+    bounds = Bounds.of_lease(int(supervisor_command.values("lease")[-1]))
     ips = [address.partition("/")[0] for address in definition.addresses]
     arguments = [service.runtime_folder, f"{bounds.kill_grace_s:g}", str(cgroup.mount()), *ips]
     # Bound services stop before the supervisor. Mounts, and the services below them, stop in its time.
@@ -40,7 +40,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 ExecStart={command_line(command)}
-ExecReload={command_line([*line.program, "service", "reload", "--", service.supervisor])}
+ExecReload={command_line([*supervisor_command.program, "service", "reload", "--", service.supervisor])}
 # polity sets systemd's watchdog to the end of its lease. If polity hangs or dies, systemd ends the services.
 NotifyAccess=main
 WatchdogSignal=SIGKILL

@@ -28,13 +28,13 @@ from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, rivals
-from polity_cli.units.setup.supervisor_state import lines_in_force
+from polity_cli.units.setup.supervisor_state import commands_in_force
 from polity_cli.wire.fence import Fence
 
 _POLL_S = 0.1
 
 
-def check_line(definition: Definition, lease_s: int, seats: int) -> None:
+def check_definition(definition: Definition, lease_s: int, seats: int) -> None:
     """Raise BadInput if the members and options do not go together."""
     if not definition.text:
         raise BadInput("no unit or IP address was specified", hint="specify a unit, --ip, or both")
@@ -92,7 +92,7 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
     for flaw in inspection.flaws_of_members(definition, states):
         raise BadInput(flaw.text, hint=flaw.hint)
     for unit, state in states.items():
-        kind_of(unit, state).check_in_line(definition, state)
+        kind_of(unit, state).check_in_definition(definition, state)
     if definition.addresses:
         _check_addresses(definition)
 
@@ -167,7 +167,7 @@ def _replaces_all(before: Definition, after: Definition, dropped: Collection[str
 def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -> None:
     """Raise BadInput if another supervisor still runs a member that its file has no more."""
     others = [other for other in ManagedService.all() if other != service]
-    for other, line in lines_in_force(others).items():
+    for other, line in commands_in_force(others).items():
         running = line.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
             raise BadInput(

@@ -41,7 +41,7 @@ def _risks_without_fence(definition: Definition) -> list[str]:
     return []
 
 
-def leave(line: SupervisorCommand, definition: Definition, *, had_fence: bool) -> str:
+def leave(command: SupervisorCommand, definition: Definition, *, had_fence: bool) -> str:
     """Free the storage if no other node has the fence. Returns sentences on that, if there is any news.
 
     Call this once the node's own report shows the change. So of several changes at once, one sees no other.
@@ -57,7 +57,7 @@ def leave(line: SupervisorCommand, definition: Definition, *, had_fence: bool) -
     except (PolityError, OSError) as error:
         return f"{disk} may still refuse writes: {error}. {_BY_HAND}" if had_fence else ""
     try:
-        with session_for(line) as session:
+        with session_for(command) as session:
             if why := _why_keep(session, definition.role):
                 return f"{disk} stays fenced, and may refuse writes from this node: {why}"
             storage.unfence(session)

@@ -41,7 +41,7 @@ def undo(
     `announce` receives a warning just before the first step that leaves a resource unmanaged. It must show
     the warning, and keep signals from interrupting the remaining steps.
     """
-    role = change.line.value("role")
+    role = change.supervisor_command.value("role")
     adopted = ", ".join(change.adopted)
     with layout.changing():
         try:
@@ -83,7 +83,7 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
         if unit in change.running and not is_running(state):
             raise Unfit(f"{unit} is no longer running")
     uninstall.check_can_let_go(target)
-    with session_for(target.line) as session:
+    with session_for(target.supervisor_command) as session:
         uninstall.check_last_node(session, target.definition.role, Deadline(QUERY_TIMEOUT_S))
     _check_still_pending(service, change)
 
@@ -103,9 +103,12 @@ def _unmanage(service: ManagedService, change: PendingChange) -> None:
             address.remove()
     uninstall.free_locks(target)
     if definition.fence == Fence.DISK:
-        rollback.leave_disk_fence(target.line, definition)
-    with suppress(PolityError), session_for(target.line) as session:  # status reports a role that is left
-        seats = int(target.line.value("max") or 1)
+        rollback.leave_disk_fence(target.supervisor_command, definition)
+    with (
+        suppress(PolityError),
+        session_for(target.supervisor_command) as session,
+    ):  # status reports a role that is left
+        seats = int(target.supervisor_command.value("max") or 1)
         retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
     uninstall.delete_tombstone(service)
 

@@ -19,14 +19,14 @@ _DECISIVE_OPTIONS = ("health-cmd", "health-timeout")
 _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
-def is_due(service: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> bool:
+def is_due(service: ManagedService, command: SupervisorCommand, plan: ServicePlan) -> bool:
     """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
-    if line.value("health-cmd") is None:
+    if command.value("health-cmd") is None:
         return False
     if not plan.holds:
         return plan.way is ApplyMethod.ADOPT
-    old = state_of(service).line
-    if all(old.value(name) == line.value(name) for name in _DECISIVE_OPTIONS):
+    old = state_of(service).supervisor_command
+    if all(old.value(name) == command.value(name) for name in _DECISIVE_OPTIONS):
         return False
     units = systemd.show(old.units, ["ActiveState"])
     return all(unit["ActiveState"] in (ActiveState.ACTIVE, ActiveState.RELOADING) for unit in units)

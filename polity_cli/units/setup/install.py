@@ -99,7 +99,7 @@ def _forget_failures(service: ManagedService, definition: Definition) -> None:
 
 def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, undo: FileChanges) -> None:
     """Have the supervisor take up the written line. If it refuses, put the earlier files back."""
-    earlier_line = state_of(service).line
+    earlier_command = state_of(service).supervisor_command
     try:
         _start_fence(service, definition)
         error = control.order(service, ControlCommand.RELOAD, Deadline(reloading.LIMIT_S))
@@ -110,7 +110,7 @@ def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, 
     if not error:
         return
     supervisor = state_of(service)
-    if not supervisor.is_active or supervisor.line != earlier_line:
+    if not supervisor.is_active or supervisor.supervisor_command != earlier_command:
         raise _not_in_force(error)
     apply(undo)
     systemd.systemctl("daemon-reload")

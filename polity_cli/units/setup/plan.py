@@ -10,7 +10,7 @@ from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
-from polity_cli.units.supervisor import adoption, line_change
+from polity_cli.units.supervisor import adoption, definition_change
 
 
 class ApplyMethod(Enum):
@@ -46,12 +46,14 @@ def plan_for(
     obstacle_to_adoption: Callable[[], str],
 ) -> ServicePlan:
     """Choose the way that stops the least. Raises PolityError."""
-    line = SupervisorCommand.of(command)
-    running = _running(line.values("ip"), states)
+    supervisor_command = SupervisorCommand.of(command)
+    running = _running(supervisor_command.values("ip"), states)
     supervisor = state_of(service)
     if supervisor.is_active and not supervisor.has_let_go:
-        return _plan_change(service, supervisor, line, running)
-    if line_change.new_identity(supervisor.line, line) or line_change.restart_cause(supervisor.line, line):
+        return _plan_change(service, supervisor, supervisor_command, running)
+    if definition_change.new_identity(
+        supervisor.supervisor_command, supervisor_command
+    ) or definition_change.restart_cause(supervisor.supervisor_command, supervisor_command):
         supervisor.check_unpinned()
     if not running:
         return ServicePlan(ApplyMethod.START, running)
@@ -75,17 +77,19 @@ def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]
 
 
 def _plan_change(
-    service: ManagedService, supervisor: SupervisorState, line: SupervisorCommand, running: Sequence[str]
+    service: ManagedService, supervisor: SupervisorState, command: SupervisorCommand, running: Sequence[str]
 ) -> ServicePlan:
-    old = supervisor.line
-    if old == line == SupervisorCommand.of(service.command()):
+    old = supervisor.supervisor_command
+    if old == command == SupervisorCommand.of(service.command()):
         return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
-    if cause := _why_renew(supervisor, line):
+    if cause := _why_renew(supervisor, command):
         way = ApplyMethod.RENEW
     else:
         way = ApplyMethod.RELOAD
-        cause = line_change.restart_cause(old, line) or line_change.lost_seat(supervisor.seat, line)
+        cause = definition_change.restart_cause(old, command) or definition_change.lost_seat(
+            supervisor.seat, command
+        )
     if cause:
         supervisor.check_unpinned()
     return ServicePlan(way, running, cause, supervisor.holds)
@@ -93,6 +97,6 @@ def _plan_change(
 
 def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:
     """Return why the supervisor cannot replace itself for the new line, or ""."""
-    if cause := line_change.new_identity(supervisor.line, new):
+    if cause := definition_change.new_identity(supervisor.supervisor_command, new):
         return cause
     return "" if supervisor.takes_orders else "its supervisor is running an older version"

@@ -13,7 +13,7 @@ from polity_cli.units.guards import layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of
-from polity_cli.units.supervisor import control, line_change
+from polity_cli.units.supervisor import control, definition_change
 from polity_cli.units.supervisor.control import ControlCommand
 
 LIMIT_S = 180.0
@@ -83,8 +83,8 @@ def _why_work_would_stop(service: ManagedService, supervisor: SupervisorState) -
     written = SupervisorCommand.of(service.command())
     if not (supervisor.holds and written.program):
         return ""
-    cause = line_change.restart_cause(supervisor.line, written)
-    return cause or line_change.lost_seat(supervisor.seat, written)
+    cause = definition_change.restart_cause(supervisor.supervisor_command, written)
+    return cause or definition_change.lost_seat(supervisor.seat, written)
 
 
 def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:

@@ -20,7 +20,7 @@ from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import disk_fence, install, rivals, stopping
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
-from polity_cli.units.supervisor import line_change
+from polity_cli.units.supervisor import definition_change
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.fence import Fence
 
@@ -28,12 +28,12 @@ _STOP_S = 10.0
 """An added unit is killed after this time, because the supervisor only waits so long for a rollback."""
 
 
-def prepare(service: ManagedService, line: SupervisorCommand, plan: ServicePlan) -> PendingChange | None:
+def prepare(service: ManagedService, command: SupervisorCommand, plan: ServicePlan) -> PendingChange | None:
     """Return how to undo a new definition, or None if it puts no running service at risk. Raises Unfit."""
     if plan.way is ApplyMethod.ADOPT:
-        if len(plan.running) == len(line.units) + len(line.values("ip")):
+        if len(plan.running) == len(command.units) + len(command.values("ip")):
             return None
-        return PendingChange(line.command, [], list(plan.running), restarts=False, add_pid=os.getpid())
+        return PendingChange(command.command, [], list(plan.running), restarts=False, add_pid=os.getpid())
     if not plan.holds or plan.way is ApplyMethod.RENEW:
         return None
     supervisor = state_of(service)
@@ -43,14 +43,14 @@ def prepare(service: ManagedService, line: SupervisorCommand, plan: ServicePlan)
             return None
         # The current definition is unproven too, so the last one that worked remains the fallback.
         restarts = earlier.restarts or bool(plan.cause)
-        change = earlier._replace(command=line.command, restarts=restarts, add_pid=os.getpid())
-        return None if change.leads_to(earlier.previous_line) else change
+        change = earlier._replace(command=command.command, restarts=restarts, add_pid=os.getpid())
+        return None if change.leads_to(earlier.previous_supervisor_command) else change
     if supervisor.record.mode is not Mode.RUNNING or not supervisor.progress().is_up:
         return None
-    if not line_change.changes_resources(supervisor.line, line):
+    if not definition_change.changes_resources(supervisor.supervisor_command, command):
         return None
-    previous = supervisor.line._replace(program=line.program)
-    return PendingChange(line.command, previous.command, list(plan.running), bool(plan.cause), os.getpid())
+    previous = supervisor.supervisor_command._replace(program=command.program)
+    return PendingChange(command.command, previous.command, list(plan.running), bool(plan.cause), os.getpid())
 
 
 def roll_back(service: ManagedService, failure: str) -> None:
@@ -83,25 +83,25 @@ def restore(service: ManagedService, change: PendingChange, failure: str) -> Non
 
 def _restore_definition(service: ManagedService, change: PendingChange) -> None:
     failed = service.definition()
-    line = change.previous_line
-    previous = line.definition(default_role=service.stem)
-    _check_still_available(service, line, previous)
+    command = change.previous_supervisor_command
+    previous = command.definition(default_role=service.stem)
+    _check_still_available(service, command, previous)
     if not change.restarts:
         stop_added_units(service, change)
-    files = layout.plan(service, layout.wanted_files(service, line.command))
+    files = layout.plan(service, layout.wanted_files(service, command.command))
     install.add(service, previous, files, ServicePlan(ApplyMethod.RELOAD, change.running, holds=True))
     if failed.fence == Fence.DISK and previous.fence != Fence.DISK:
-        leave_disk_fence(line, previous)
+        leave_disk_fence(command, previous)
 
 
-def _check_still_available(service: ManagedService, line: SupervisorCommand, previous: Definition) -> None:
+def _check_still_available(service: ManagedService, command: SupervisorCommand, previous: Definition) -> None:
     """Raise PolityError if a resource or fence that the change gave up can no longer be taken back."""
     failed = service.definition()
     for other in services_with(*previous.members):
         if other != service:
             raise Unfit(f"one of its previous resources now belongs to {other.definition().role}")
     if (previous.addresses, previous.fence) != (failed.addresses, failed.fence):
-        with session_for(line) as session:
+        with session_for(command) as session:
             rivals.check(session, service, previous, Deadline(QUERY_TIMEOUT_S))
             disk_fence.admit(session.node, failed, previous)
 
@@ -122,7 +122,7 @@ def stop_added_units(service: ManagedService, change: PendingChange) -> None:
         logger.warning("%s did not stop cleanly: %s", added.text, left)
 
 
-def leave_disk_fence(line: SupervisorCommand, definition: Definition) -> None:
+def leave_disk_fence(command: SupervisorCommand, definition: Definition) -> None:
     """Remove the disk fence that a failed change has set up."""
-    if news := disk_fence.leave(line, definition, had_fence=True):
+    if news := disk_fence.leave(command, definition, had_fence=True):
         logger.warning("%s", news)

@@ -35,11 +35,12 @@ _POLL_S = 0.1
 
 
 class SupervisorState(NamedTuple):
-    """`line` is the one in force, which differs from the unit's file after a reload that has failed."""
+    """`supervisor_command` is the one in force, which differs from the unit's file after a reload that has
+    failed."""
 
     is_active: bool
     record: Record
-    line: SupervisorCommand
+    supervisor_command: SupervisorCommand
     takes_orders: bool = False
 
     @property
@@ -84,10 +85,10 @@ class SupervisorState(NamedTuple):
         if self.record.phase:
             return self.record.up_since_s or None
         # The record of an earlier version has no phase, so only systemd can tell.
-        units = systemd.show(self.line.units, ["ActiveState", "ActiveEnterTimestampMonotonic"])
+        units = systemd.show(self.supervisor_command.units, ["ActiveState", "ActiveEnterTimestampMonotonic"])
         if any(unit["ActiveState"] != ActiveState.ACTIVE for unit in units):
             return None
-        if not all(Address(text).present() for text in self.line.values("ip")):
+        if not all(Address(text).present() for text in self.supervisor_command.values("ip")):
             return None
         return max((time_of(unit, "ActiveEnter") for unit in units), default=0.0)
 
@@ -97,11 +98,11 @@ class SupervisorState(NamedTuple):
 
     def check_unpinned(self) -> None:
         """Raise Pinned if the voters have pinned the work here. Without a quorum, the record decides."""
-        role = self.line.value("role")
+        role = self.supervisor_command.value("role")
         if role is None:
             return
         try:
-            pin = _pin_to_this_node(role, self.line)
+            pin = _pin_to_this_node(role, self.supervisor_command)
         except PolityError:
             pin = pins.Pin("this node") if self.record.mode is Mode.PINNED else None
         if pin is not None:
@@ -124,22 +125,22 @@ def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorSt
 def look_at(service: ManagedService) -> SupervisorState | None:
     """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
     (unit,) = systemd.show([service.supervisor], _PROPERTIES)
-    line = _line_of(service, unit)
+    command = _command_of(service, unit)
     if is_down(unit) or unit["SubState"].startswith(SubState.AUTO_RESTART):
-        return SupervisorState(False, _record_after_end(service, unit), line)
+        return SupervisorState(False, _record_after_end(service, unit), command)
     if unit["MainPID"] == "0":
         return None
     takes_orders = control.takes_orders(service)  # first, because a supervisor opens that socket last
     try:
-        return SupervisorState(True, control.ask(service), line, takes_orders=True)
+        return SupervisorState(True, control.ask(service), command, takes_orders=True)
     except FileNotFoundError:
         is_earlier = takes_orders or bool(unit["StatusText"])
     except ConnectionRefusedError:  # the program has just replaced itself, perhaps by an earlier release
         is_earlier = takes_orders and control.takes_orders(service)
     except (OSError, ValueError):
         return None
-    if is_earlier and (record := earlier_supervisors.record_in(unit["StatusText"], line.value("role"))):
-        return SupervisorState(True, record, line, takes_orders)
+    if is_earlier and (record := earlier_supervisors.record_in(unit["StatusText"], command.value("role"))):
+        return SupervisorState(True, record, command, takes_orders)
     return None
 
 
@@ -151,24 +152,24 @@ def _record_after_end(service: ManagedService, unit: State) -> Record:
     return Record(Mode.ENDED)
 
 
-def lines_in_force(services: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
+def commands_in_force(services: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
     """Return the line of each supervisor, without waiting for any. Raises Unfit."""
     units = systemd.show([service.supervisor for service in services], ["MainPID"])
-    return {service: _line_of(service, unit) for service, unit in zip(services, units, strict=True)}
+    return {service: _command_of(service, unit) for service, unit in zip(services, units, strict=True)}
 
 
-def _line_of(service: ManagedService, unit: State) -> SupervisorCommand:
+def _command_of(service: ManagedService, unit: State) -> SupervisorCommand:
     """Read the process's arguments. Its program is that of the file, because Python puts itself in front."""
     written = SupervisorCommand.of(service.command())
     running = SupervisorCommand.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
     return running._replace(program=written.program) if running.program else written
 
 
-def _pin_to_this_node(role: str, line: SupervisorCommand) -> pins.Pin | None:
+def _pin_to_this_node(role: str, command: SupervisorCommand) -> pins.Pin | None:
     """Ask the voters of the supervisor with this line about each of its seats. Raises PolityError."""
-    with session_for(line) as session:
+    with session_for(command) as session:
         deadline = Deadline(QUERY_TIMEOUT_S)
-        for seat in seat_names(session, role, int(line.value("max") or 1), deadline):
+        for seat in seat_names(session, role, int(command.value("max") or 1), deadline):
             pin = pins.pin_of(session, seat, deadline)
             if pin is not None and pin.node == session.node:
                 return pin
@@ -176,21 +177,21 @@ def _pin_to_this_node(role: str, line: SupervisorCommand) -> pins.Pin | None:
 
 
 @contextmanager
-def session_for(line: SupervisorCommand) -> Iterator[Session]:
+def session_for(command: SupervisorCommand) -> Iterator[Session]:
     """Connect to the voters of the supervisor with this line. Raises PolityError."""
-    with closing(Client(_settings_of(line))) as client:
+    with closing(Client(_settings_of(command))) as client:
         client.avoid_hung_disk(HUNG_S)
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:
             yield session
 
 
-def _settings_of(line: SupervisorCommand) -> Settings:
+def _settings_of(command: SupervisorCommand) -> Settings:
     return load(
-        rpc_addr=line.value("rpc-addr"),
-        rpc_auth_file=line.value("rpc-auth-file"),
-        state_dir=line.value("state-dir"),
-        namespace=line.value("namespace"),
-        config=line.value("config"),
+        rpc_addr=command.value("rpc-addr"),
+        rpc_auth_file=command.value("rpc-auth-file"),
+        state_dir=command.value("state-dir"),
+        namespace=command.value("namespace"),
+        config=command.value("config"),
     )
 
 

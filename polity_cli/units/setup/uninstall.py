@@ -32,10 +32,10 @@ from polity_cli.units.supervisor.control import ControlCommand
 
 
 class Target(NamedTuple):
-    """A tie, which may be partly removed. Its `line` is empty if no file has that any more."""
+    """A tie, which may be partly removed. Its `supervisor_command` is empty if no file has that any more."""
 
     service: ManagedService
-    line: SupervisorCommand
+    supervisor_command: SupervisorCommand
 
     @staticmethod
     def of(service: ManagedService) -> "Target":
@@ -43,9 +43,9 @@ class Target(NamedTuple):
 
     @property
     def definition(self) -> Definition:
-        if not self.line.program:
+        if not self.supervisor_command.program:
             return self.service.definition()
-        return self.line.definition(default_role=self.service.stem)
+        return self.supervisor_command.definition(default_role=self.service.stem)
 
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
@@ -180,9 +180,9 @@ def remove_service(service: ManagedService, changes: FileChanges) -> None:
 
 def free_locks(target: Target) -> bool:
     """Give back the work locks that a supervisor has left, after `remove`. Returns whether none is left."""
-    seats = int(target.line.value("max") or 1)
+    seats = int(target.supervisor_command.value("max") or 1)
     try:
-        with session_for(target.line) as session, session.changing_work_locks():
+        with session_for(target.supervisor_command) as session, session.changing_work_locks():
             for seat in seat_names(session, target.definition.role, seats, Deadline(QUERY_TIMEOUT_S)):
                 lock = session.tenure_of(lock_of(seat), deadline=Deadline(QUERY_TIMEOUT_S))
                 if lock.holder != session.node:

@@ -26,7 +26,7 @@ from polity_cli.system.unit_files import read
 from polity_cli.units import pending_change
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.pending_change import PendingChange
-from polity_cli.units.supervisor import line_change, replacement
+from polity_cli.units.supervisor import definition_change, replacement
 from polity_cli.units.supervisor.inheritance import HandoverState
 from polity_cli.units.supervisor.orders import OrderInbox, Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode, Record
@@ -53,11 +53,15 @@ class Control:
     """The supervisor's end of the sockets. `line` is its running definition. The simulation replaces this."""
 
     def __init__(
-        self, service: ManagedService, line: SupervisorCommand, notify_socket: str, inherited: Package | None
+        self,
+        service: ManagedService,
+        command: SupervisorCommand,
+        notify_socket: str,
+        inherited: Package | None,
     ) -> None:
         self.orders = OrderInbox()
         self._service = service
-        self._line = line
+        self._supervisor_command = command
         self._notify_socket = notify_socket
         self._inherited = inherited
         self._caller: int | None = None
@@ -79,7 +83,7 @@ class Control:
 
     def execute(self, order: Replace, inheritance: HandoverState, report: int | None) -> None:
         """Replace this program. This returns only on failure, after reporting the error to the requester."""
-        package = Package(inheritance, self._line.values("ip"), self._caller, report)
+        package = Package(inheritance, self._supervisor_command.values("ip"), self._caller, report)
         try:
             replacement.execute(order.command, package, self._notify_socket)
         except OSError as error:
@@ -104,7 +108,7 @@ class Control:
     def own_change(self) -> PendingChange | None:
         """Return the pending change that led to this supervisor's definition, if there is one."""
         change = pending_change.read(self._service)
-        if change is None or change.failure or not change.leads_to(self._line):
+        if change is None or change.failure or not change.leads_to(self._supervisor_command):
             return None
         return change
 
@@ -119,7 +123,7 @@ class Control:
 
     def roll_back(self, failure: str) -> None:
         """Run the rollback, and wait for it. If it succeeds, it replaces this program."""
-        program = SupervisorCommand.of(self._service.command()).program or self._line.program
+        program = SupervisorCommand.of(self._service.command()).program or self._supervisor_command.program
         command = [
             *program,
             "service",
@@ -161,10 +165,10 @@ class Control:
     def _reload(self) -> str:
         """Have the supervisor execute the command in its unit's file. Returns only with an error."""
         command = self._service.command()
-        line = SupervisorCommand.of(command)
-        if not line.program:
+        supervisor_command = SupervisorCommand.of(command)
+        if not supervisor_command.program:
             return f"{self._service.supervisor_file} has no command"
-        if cause := line_change.new_identity(self._line, line):
+        if cause := definition_change.new_identity(self._supervisor_command, supervisor_command):
             return f"{cause}, which needs a new supervisor"
         try:
             start_s = replacement.try_out(command)
@@ -173,20 +177,25 @@ class Control:
         order = Replace(
             tuple(command),
             start_s,
-            lease_s=int(line.value("lease") or 0),
-            seats=int(line.value("max") or 1),
-            fence=line.value("fence"),
-            restart_cause=self._restart_cause(line),
+            lease_s=int(supervisor_command.value("lease") or 0),
+            seats=int(supervisor_command.value("max") or 1),
+            fence=supervisor_command.value("fence"),
+            restart_cause=self._restart_cause(supervisor_command),
         )
         return self.orders.submit(order)
 
-    def _restart_cause(self, line: SupervisorCommand) -> str:
+    def _restart_cause(self, command: SupervisorCommand) -> str:
         change = pending_change.read(self._service)
         is_rolling_back = self._record is not None and self._record.is_rolling_back
-        if is_rolling_back and change is not None and change.failure and line == change.previous_line:
+        if (
+            is_rolling_back
+            and change is not None
+            and change.failure
+            and command == change.previous_supervisor_command
+        ):
             # Without a restart, the rollback has already stopped the units that leave the group.
             return "a failed change is being rolled back" if change.restarts else ""
-        return line_change.restart_cause(self._line, line)
+        return definition_change.restart_cause(self._supervisor_command, command)
 
 
 def note_stop_cause(service: ManagedService, cause: str) -> None:

@@ -48,11 +48,11 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     for address in map(Address, package.addresses if package else ()):
         if address.ip not in kept:
             address.remove()
-    line = SupervisorCommand.of(sys.argv)
+    command = SupervisorCommand.of(sys.argv)
     with closing(Client(load_settings())) as client:
         set_level(client.settings.log_level)
         waker = Waker()
-        control = Control(service, line, notify_socket, package)
+        control = Control(service, command, notify_socket, package)
         node = NodeParts(
             job=job,
             definition=definition,
@@ -66,7 +66,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
             kill_log_file=file_of(client.settings.state_dir, "service", job.role, "kills"),
-            options=described(line.shared_options()),
+            options=described(command.shared_options()),
             change=control.own_change(),
         )
         Supervisor(node).serve(package.inheritance if package else None, adopts=adopts)

@@ -32,7 +32,7 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules.decide import decide
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Decision, RuleState, SupervisorStatus
-from polity_cli.units.supervisor.rules.ending import FOR_NEW_LINE, FOR_PAUSE
+from polity_cli.units.supervisor.rules.ending import FOR_NEW_DEFINITION, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem, Facts
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
 from polity_cli.units.supervisor.succession import SupervisorReplacement
@@ -250,7 +250,7 @@ class Supervisor:
             case BackgroundTask.DROP_ROLE:
                 return role.dropping(ended, to_pause=ended == FOR_PAUSE)
             case BackgroundTask.RELEASE_LOCK:
-                return lock_manager.releasing(is_for_new_line=ended == FOR_NEW_LINE)
+                return lock_manager.releasing(is_for_new_definition=ended == FOR_NEW_DEFINITION)
             case BackgroundTask.FREE_LOCKS:
                 return lock_manager.freeing(self._publisher.withdraw_earlier_note)
             case BackgroundTask.RELEASE_ROLE:

@@ -203,12 +203,12 @@ class WorkLockManager:
 
     # Releasing the lock
 
-    def releasing(self, *, is_for_new_line: bool) -> Task:
+    def releasing(self, *, is_for_new_definition: bool) -> Task:
         """Release the lock after a verified stop, so that the next holder need not wait for its lease."""
         assert self.renewals is not None
         held = self.renewals.held
         # The role may keep its term, so only the lock's log can record a changed definition.
-        reason = self._release_reason(reasons.CHANGED if is_for_new_line else reasons.WORK_GONE)
+        reason = self._release_reason(reasons.CHANGED if is_for_new_definition else reasons.WORK_GONE)
         return self._releasing_role(lambda: self._lock.release(held, reason))
 
     def freeing(self, afterwards: Callable[[], None]) -> Task:

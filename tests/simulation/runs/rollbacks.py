@@ -84,8 +84,8 @@ class Rollbacks(ServiceSimulation):
 
         machine.stored_units += (APPENDED,)
         definition = machine.definition._replace(units=machine.stored_units)
-        line = SupervisorCommand.for_add(["polity"], machine.job, definition, {})
-        machine.change = PendingChange(line.command, [], list(_RUNNING), restarts=False)
+        command = SupervisorCommand.for_add(["polity"], machine.job, definition, {})
+        machine.change = PendingChange(command.command, [], list(_RUNNING), restarts=False)
         machine.is_add_waiting = True
         super()._add_service(machine)
         unit = machine.systemd.units[APPENDED]

@@ -39,7 +39,7 @@ class ContainerKind(ServiceKind):
 
     # Admission and inspection
 
-    def check_in_line(self, definition: Definition, state: State) -> None:
+    def check_in_definition(self, definition: Definition, state: State) -> None:
         if not self._is_engine_a_member(definition, state):
             return
         hint = f"list the mounts first, then {DOCKER}, and then {self.name}"

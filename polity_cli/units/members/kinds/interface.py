@@ -52,7 +52,7 @@ class MemberKind(ABC):
     def check(self, state: State, state_dir: str) -> None:
         """Raise BadInput if `add` must refuse the unit. A standing tie is not asked this again."""
 
-    def check_in_line(self, definition: Definition, state: State) -> None:
+    def check_in_definition(self, definition: Definition, state: State) -> None:
         """Like `check`, for what depends on the other members. It comes after the search for flaws."""
         return
 

@@ -33,8 +33,8 @@ class StackKind(ContainerKind):
 
     # Admission and inspection
 
-    def check_in_line(self, definition: Definition, state: State) -> None:
-        super().check_in_line(definition, state)
+    def check_in_definition(self, definition: Definition, state: State) -> None:
+        super().check_in_definition(definition, state)
         stack = self._workload(state)
         config = None if DOCKER in definition.units else ComposeConfig.of(stack.command)
         if config and config.with_restart_policy:

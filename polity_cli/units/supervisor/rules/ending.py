@@ -38,7 +38,7 @@ from polity_cli.wire.report import STEADY_S, Phase, ShutdownNotice
 
 ASKED = Ended(0, stopped_by=signal.SIGTERM)
 """The result of a stop by an operator or a shutdown. The service does not count as finished."""
-FOR_NEW_LINE = ASKED._replace(stop_cause=reasons.CHANGED)
+FOR_NEW_DEFINITION = ASKED._replace(stop_cause=reasons.CHANGED)
 FOR_QUORUM_SHUTDOWN = ASKED._replace(stop_cause=reasons.QUORUM_SHUTDOWN)
 FOR_PAUSE = Ended(ROLE_LOST, lost="its pin has ended, and it is paused")
 _WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)
@@ -105,7 +105,7 @@ def stop_work(
         is_sick=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
         is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
         ends_work=not keeps_pin,
-        is_for_order=ended == FOR_NEW_LINE,
+        is_for_order=ended == FOR_NEW_DEFINITION,
         is_planned=bool(facts.role.unhealthy) and snapshot is not None and snapshot.has_planned_stop,
         failed_units=failed_units,
     )

@@ -107,7 +107,7 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     if why := facts.stray or (facts.trouble and facts.trouble.why):
         return ending.clear(state, facts, why)
     if request_rules.loses_seat(facts):
-        return ending.clear(state, facts, "--max is lower", ending.FOR_NEW_LINE)
+        return ending.clear(state, facts, "--max is lower", ending.FOR_NEW_DEFINITION)
     if facts.lock.lease is not None:
         return working.begin(state, facts)
     showing = SupervisorStatus(f"holds {role.text}, and waits for the work lock", Phase.STARTING)

@@ -299,4 +299,4 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
             Mode.LET_GO, state._replace(stopping=stopping), f"stops managing the units, because {cause}"
         )
     remark = LogLine(INFO, f"stopping {facts.definition.text}, because {cause}")
-    return ending.stop_work(state, facts, ending.FOR_NEW_LINE, cause, remark)
+    return ending.stop_work(state, facts, ending.FOR_NEW_DEFINITION, cause, remark)

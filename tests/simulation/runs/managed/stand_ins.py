@@ -58,7 +58,7 @@ class Control:
         if not change.previous_command:  # no correct supervisor asks for this
             self.orders.submit(Unmanage())
             return
-        machine.stored_units = tuple(change.previous_line.units)
+        machine.stored_units = tuple(change.previous_supervisor_command.units)
         machine.write_units()
         lease_s = machine.job.bounds.lease_s
         machine.judge.on_reload(lease_s)
