@@ -18,7 +18,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
-from polity_cli.client.library_words import library_words, rewords_errors
+from polity_cli.client.library_errors import library_errors, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
@@ -206,7 +206,7 @@ class Polity:
         return self._backend.client
 
     @property
-    @library_words()
+    @library_errors()
     def serf(self) -> SerfClient:
         """The connection to Serf. It is replaced when Serf restarts, unless you passed it in."""
         return self._client.serf()
@@ -216,7 +216,7 @@ class Polity:
         self._client.replace_serf(serf)
 
     @cached_property
-    @library_words()
+    @library_errors()
     def node(self) -> str:
         """This node's name in Serf: the candidate of this object's elections."""
         with self._session() as session:
@@ -684,7 +684,7 @@ class Polity:
         self._running.add(election)
         election.add_done_callback(self._running.discard)
 
-        @library_words()
+        @library_errors()
         def run() -> Tenure:
             try:
                 with self._session(election._abort) as session:

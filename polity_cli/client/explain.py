@@ -45,7 +45,7 @@ def error_of(
             gone = gone_word(tenure, members)
             hint = f"only one node can hold a role; `polity log {shell_word(role)}` shows its history"
             if gone:
-                recall = recall_words(role, tenure)
+                recall = recall_command(role, tenure)
                 hint = f"if {tenure.holder} is permanently down, release the role with `{recall}`"
             return LostElection(
                 f"{tenure.holder} holds {role} (term {tenure.term}){gone}",
@@ -68,7 +68,7 @@ def error_of(
             if purpose is Purpose.FORGET:
                 return GuardFailed(
                     f"{tenure.holder} holds {role} (term {tenure.term}), so it was not forgotten",
-                    hint=f"release the role first: `{recall_words(role, tenure)}`",
+                    hint=f"release the role first: `{recall_command(role, tenure)}`",
                 )
             return GuardFailed(
                 f"{role} is held by {tenure.holder} in term {tenure.term}, so nothing was "
@@ -123,11 +123,11 @@ def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
     """The words to add to the name of a holder if Serf does not show its node alive."""
     if tenure.holder is None or tenure.is_paused or not members:
         return ""
-    word = next((node.status for node in members if node.name == tenure.holder), "no member")
-    return "" if word in (MemberStatus.ALIVE, MemberStatus.LEAVING) else f", and is {word} in Serf"
+    status = next((node.status for node in members if node.name == tenure.holder), "no member")
+    return "" if status in (MemberStatus.ALIVE, MemberStatus.LEAVING) else f", and is {status} in Serf"
 
 
-def recall_words(role: str, tenure: Tenure) -> str:
+def recall_command(role: str, tenure: Tenure) -> str:
     """The command that recalls a role only from this holder in this term."""
     assert tenure.holder is not None
     return f"polity recall {shell_option('--holder', tenure.holder)} --term {tenure.term} {shell_word(role)}"

@@ -70,7 +70,7 @@ def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> 
     return median_low(clocks) if clocks else time()
 
 
-def clear_words(role: str, node: str) -> str:
+def clear_command(role: str, node: str) -> str:
     return f"polity clear --node {shlex.quote(node)} {shell_word(role)}"
 
 

@@ -8,7 +8,7 @@ from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from polity_cli.client import queries
-from polity_cli.client.explain import gone_word, paused, recall_words
+from polity_cli.client.explain import gone_word, paused, recall_command
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
@@ -153,7 +153,7 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
     stuck = [seat for seat in gone if not (takes_over and seat.tenure.is_leased)]
     _, name, tenure = (stuck or others)[0]
     assert tenure.holder is not None
-    hint = f"if {tenure.holder} is permanently down, run `{recall_words(name, tenure)}`" if stuck else ""
+    hint = f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`" if stuck else ""
     return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
 
 

@@ -164,7 +164,7 @@ def environment_warnings(settings: Settings, subject: str) -> list[str]:
     return warnings
 
 
-def namespace_words(namespace: str) -> str:
+def namespace_option(namespace: str) -> str:
     """Return the `--namespace` option for a command in a hint, or "" for the default namespace."""
     return "" if namespace == DEFAULT_NAMESPACE else f" --namespace {namespace}"
 

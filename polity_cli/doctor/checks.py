@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import known_roles, node_name, tenure_in, voter_nodes
-from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_words
+from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
@@ -167,7 +167,7 @@ def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Find
     if node in tagged:
         return Finding("tag", OK, f"{node} has {tag}")
     advice = tag_obstacle(settings) or (
-        f"to make it a voter, start `polity agent --vote{namespace_words(settings.namespace)}`. If polity "
+        f"to make it a voter, start `polity agent --vote{namespace_option(settings.namespace)}`. If polity "
         "has set up this node's Serf, run `polity join ADDRESS --vote` instead"
     )
     if node in (voter_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):

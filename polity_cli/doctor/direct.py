@@ -11,7 +11,7 @@ from math import ceil
 from time import sleep
 
 from polity_cli.client.local import find_agent
-from polity_cli.config.settings import Settings, namespace_words
+from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.consensus.places import is_place
@@ -141,7 +141,7 @@ def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSEr
         WARN,
         "messages go through Serf, which is slower, because `polity agent` has no socket in "
         f"{settings.state_dir} ({error.strerror})",
-        f"start `polity agent{namespace_words(settings.namespace)}` with this state directory; if it is "
+        f"start `polity agent{namespace_option(settings.namespace)}` with this state directory; if it is "
         f"already running, see {_AGENT_LOG}",
     )
 

@@ -56,7 +56,9 @@ def check_electorate(
         return
     members = session.members()
     status = {member.name: member.status for member in members}
-    is_alone = not any(name != node and word == MemberStatus.ALIVE for name, word in status.items())
+    is_alone = not any(
+        name != node and member_status == MemberStatus.ALIVE for name, member_status in status.items()
+    )
     if electorate is None:
         advice = "to bootstrap it, run `polity found`"
         if any(member.expects for member in members):

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from polity_cli.client.local import find_agent
 from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
-from polity_cli.config.settings import Settings, namespace_words
+from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
@@ -224,13 +224,13 @@ def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
 
 def _silence(settings: Settings, node: str, program: str, has_ledger: bool, waited_s: float) -> Finding:
     """The finding that this node's own voter does not answer, with the probable cause."""
-    words = namespace_words(settings.namespace)
+    option = namespace_option(settings.namespace)
     text = f"the {program} of {node} has not answered within {waited_s:.0f} s"
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"start `polity agent --vote{words}`, or configure Serf with the output of `polity "
-            f"serf-config{words}`. If the node should no longer vote, remove its voter tag"
+            f"start `polity agent --vote{option}`, or configure Serf with the output of `polity "
+            f"serf-config{option}`. If the node should no longer vote, remove its voter tag"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from polity_cli.client.explain import shell_word
 from polity_cli.config.paths import file_of
-from polity_cli.config.settings import ReconcileSettings, Settings, namespace_words
+from polity_cli.config.settings import ReconcileSettings, Settings, namespace_option
 from polity_cli.consensus.names import composed, invisible_in
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
@@ -48,7 +48,7 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
             f"[roles.{settings.roles[0].role}] in {settings.config} has no effect, because Serf does not "
             "start polity-hook with that file when a node fails",
             "update Serf's configuration with the output of `polity "
-            f"serf-config{namespace_words(settings.namespace)}`, and restart Serf",
+            f"serf-config{namespace_option(settings.namespace)}`, and restart Serf",
         )
 
 

@@ -249,8 +249,8 @@ def _running_path(path: str) -> str:
 
 def _read_running(fd: int) -> GuardedCommand:
     """Parse FILE.running, which may be empty if the disk was full."""
-    words = os.pread(fd, 100, 0).decode("ascii", "replace").split()
-    numbers = [int(word) if word.isascii() and word.isdigit() else None for word in words[:2]]
+    fields = os.pread(fd, 100, 0).decode("ascii", "replace").split()
+    numbers = [int(word) if word.isascii() and word.isdigit() else None for word in fields[:2]]
     return GuardedCommand(*numbers)
 
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 from contextlib import suppress
 
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import LOCATION, JobDefinition, option_words
+from polity_cli.jobs.definition import LOCATION, JobDefinition, option_args
 from polity_cli.jobs.program import account_of
 from polity_cli.run.job import LINGER_S, Job
 
@@ -14,7 +14,7 @@ _OF_THE_VERSION = ("cron_environment", "cron_umask")
 _SCHEDULE = ("at", "time_zone")
 """`status/schedules.py` compares these by their times."""
 _RUN = Job("", ())
-_DEFAULTS = option_words(
+_DEFAULTS = option_args(
     {
         "user": "root",
         "retries": str(_RUN.retries),
@@ -33,12 +33,12 @@ _MOST_VARIABLES = 32
 
 def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     """Return the command, and the values of each stored option that is not at its default."""
-    words = job._replace(user=_name_of(job.user)).words()
+    args = job._replace(user=_name_of(job.user)).args()
     options = defaultdict(list)
-    for word in words[: words.index("--")]:
-        name, _, value = word.partition("=")
+    for arg in args[: args.index("--")]:
+        name, _, value = arg.partition("=")
         key = name.removeprefix("--").replace("-", "_")
-        if key not in (*_OF_THE_NODE, *_OF_THE_VERSION, *_SCHEDULE) and word not in _DEFAULTS:
+        if key not in (*_OF_THE_NODE, *_OF_THE_VERSION, *_SCHEDULE) and arg not in _DEFAULTS:
             options[name].append(value)
     options.pop("--env", None)
     return {"command": list(job.argv), **options, **_by_variable(job.variables)}

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import JobDefinition, option_words
+from polity_cli.jobs.definition import JobDefinition, option_args
 from polity_cli.jobs.program import PATH, account_of, with_environment
 from polity_cli.run.slots.cron import schedule_of, zone_name
 
@@ -30,7 +30,7 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
         )
     argv = with_environment(job.argv, job.variables, job.chdir) if job.env or job.chdir else job.argv
     fields = schedule_of(job.schedule.line)
-    options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_words(job.options)]
+    options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_args(job.options)]
     command = shlex.join([*polity, "run", *options, "--", job.role, *argv])
     if not command.isprintable():
         raise BadInput(
@@ -50,9 +50,9 @@ def replaceable_file(job: JobDefinition, polity: Sequence[str]) -> str:
     """
     paths = [polity[0], sys.executable, __file__, str(job.options.get("config", ""))]
     shell_words = re.split(r"""[\s;&|()'"]+""", " ".join(job.argv))
-    for word in (*job.argv, *shell_words):
-        program = None if "/" in word else shutil.which(word, path=job.variables.get("PATH", PATH))
-        paths.append(program or os.path.join(job.chdir or "/", word))
+    for arg in (*job.argv, *shell_words):
+        program = None if "/" in arg else shutil.which(arg, path=job.variables.get("PATH", PATH))
+        paths.append(program or os.path.join(job.chdir or "/", arg))
     return next((path for path in paths if os.path.isfile(path) and _is_replaceable(Path(path))), "")
 
 

@@ -60,20 +60,20 @@ class JobDefinition(NamedTuple):
         """
         return time_of(slot).timestamp() <= self.since <= time()
 
-    def words(self) -> list[str]:
+    def args(self) -> list[str]:
         """Return the arguments of `polity job supervise`."""
         schedule = {"at": self.schedule.line, "time_zone": self.schedule.zone}
-        words = option_words({**schedule, "user": self.user, **self.options, "since": str(self.since)})
-        words += [f"{option}={value}" for option, value in self._surroundings()]
+        args = option_args({**schedule, "user": self.user, **self.options, "since": str(self.since)})
+        args += [f"{option}={value}" for option, value in self._surroundings()]
         if self.has_cron_environment:
-            words.append("--cron-environment")
+            args.append("--cron-environment")
         if self.has_cron_umask:
-            words.append("--cron-umask")
+            args.append("--cron-umask")
         if self.is_private:
-            words.append("--private-output")
-        return [*words, "--", self.role, *self.argv]
+            args.append("--private-output")
+        return [*args, "--", self.role, *self.argv]
 
-    def add_words(self) -> list[str]:
+    def add_args(self) -> list[str]:
         """Return the words after `polity` that add this job on any node, and change nothing on this node."""
         options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
         if self.user != "root":
@@ -85,20 +85,20 @@ class JobDefinition(NamedTuple):
             options.append(("--shell", self.script))
             command = []
 
-        words = ["job", "add"]
+        args = ["job", "add"]
         if self.role.startswith("-"):
             command.insert(0, self.role)
         else:
-            words.append(self.role)
+            args.append(self.role)
         if not self.has_cron_environment:
-            words.append("--no-cron-environment")
+            args.append("--no-cron-environment")
         if self.has_cron_umask != self.has_cron_environment:
-            words.append("--cron-umask" if self.has_cron_umask else "--no-cron-umask")
+            args.append("--cron-umask" if self.has_cron_umask else "--no-cron-umask")
         if self.is_private:
-            words.append("--private-output")
+            args.append("--private-output")
         for option, value in options:
-            words += [f"{option}={value}"] if value.startswith("-") else [option, value]
-        return [*words, "--", *command] if command else words
+            args += [f"{option}={value}"] if value.startswith("-") else [option, value]
+        return [*args, "--", *command] if command else args
 
     def _surroundings(self) -> list[tuple[str, str]]:
         """Return the options that say where the command runs, and with which variables."""
@@ -107,12 +107,12 @@ class JobDefinition(NamedTuple):
         return [(option, value) for option, value in options if value]
 
     @staticmethod
-    def of(words: Sequence[str]) -> "JobDefinition | None":
-        """Read the job from a command line that ends with its `words`. Returns None for any other line."""
+    def of(args: Sequence[str]) -> "JobDefinition | None":
+        """Read the job from a command line that ends with its `args`. Returns None for any other line."""
         try:
-            dashes = words.index("--")
-            role, program, *arguments = words[dashes + 1 :]
-            given = options_in(words[:dashes])
+            dashes = args.index("--")
+            role, program, *arguments = args[dashes + 1 :]
+            given = options_in(args[:dashes])
             schedule = Schedule(given.pop("at"), given.pop("time_zone"))
             user = given.pop("user")
             since = int(given.pop("since"))
@@ -125,7 +125,7 @@ class JobDefinition(NamedTuple):
             schedule,
             user=user,
             since=since,
-            env=tuple(word.removeprefix(_ENV) for word in words[:dashes] if word.startswith(_ENV)),
+            env=tuple(arg.removeprefix(_ENV) for arg in args[:dashes] if arg.startswith(_ENV)),
             chdir=given.pop("chdir", ""),
             with_service=given.pop("with", ""),
             is_private=given.pop("private_output", None) is not None,
@@ -145,13 +145,13 @@ def variables_in(assignments: Iterable[str]) -> dict[str, str]:
     return {name: value for name, _, value in parts}
 
 
-def option_words(options: Mapping[str, str]) -> list[str]:
+def option_args(options: Mapping[str, str]) -> list[str]:
     return [f"{_option_named(name)}={value}" for name, value in options.items()]
 
 
-def options_in(words: Sequence[str]) -> dict[str, str]:
-    """Undo `option_words`."""
-    parts = (word.removeprefix("--").partition("=") for word in words if word.startswith("--"))
+def options_in(args: Sequence[str]) -> dict[str, str]:
+    """Undo `option_args`."""
+    parts = (arg.removeprefix("--").partition("=") for arg in args if arg.startswith("--"))
     return {name.replace("-", "_"): value for name, _, value in parts}
 
 

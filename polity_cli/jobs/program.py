@@ -51,13 +51,13 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
 
 def with_environment(argv: Sequence[str], variables: Mapping[str, str], folder: str) -> tuple[str, ...]:
     """Return the command that runs `argv` with further variables, and in `folder` unless that is empty."""
-    words = [_tool("env")]
+    args = [_tool("env")]
     if folder:
-        words.append(f"--chdir={folder}")
-    words += ["--", *(f"{name}={value}" for name, value in variables.items())]
+        args.append(f"--chdir={folder}")
+    args += ["--", *(f"{name}={value}" for name, value in variables.items())]
     if "=" in argv[0] or argv[0] == "-":  # env(1) would not take that for a program
-        words += [_tool("setpriv"), "--"]
-    return *words, *argv
+        args += [_tool("setpriv"), "--"]
+    return *args, *argv
 
 
 def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
@@ -76,12 +76,12 @@ def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
 def _limiting(account: pwd.struct_passwd) -> list[str]:
     """Return the words before a command that give it the limits and the priority of this user."""
     limits, priority = limits_of(account)
-    words = []
+    args = []
     if limits:
-        words += [_tool("prlimit"), *(_allowed(limit).option for limit in limits), "--"]
+        args += [_tool("prlimit"), *(_allowed(limit).option for limit in limits), "--"]
     if priority is not None:
-        words += [_tool("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
-    return words
+        args += [_tool("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
+    return args
 
 
 def _masking(account: pwd.struct_passwd) -> list[str]:

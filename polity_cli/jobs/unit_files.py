@@ -20,7 +20,7 @@ from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import PATH
 from polity_cli.system import systemd
-from polity_cli.system.unit_files import command_line, read, words_of
+from polity_cli.system.unit_files import args_of, command_line, read
 
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"
@@ -100,8 +100,8 @@ class JobUnits(NamedTuple):
     def files(self, job: JobDefinition, polity: Sequence[str]) -> dict[str, str]:
         """Return the text of each unit by its path. `polity` starts this program. Raises BadInput."""
         supervise = [*polity, "job", "supervise"]
-        by_timer = command_line([*supervise, *job.words()])
-        by_hand = command_line([*supervise, "--manual", *job.words()])
+        by_timer = command_line([*supervise, *job.args()])
+        by_hand = command_line([*supervise, "--manual", *job.args()])
         return {
             path_of(self.marker): self._marker_text(),
             path_of(self.manual): self._service_text(job, polity[0], f"Type=oneshot\nExecStart=-{by_hand}"),
@@ -173,4 +173,4 @@ def path_of(name: str) -> str:
 
 def _definition_in(path: str) -> JobDefinition | None:
     found = re.search(r"\nExecStart=(.*)", read(path))
-    return JobDefinition.of(words_of(found[1])) if found else None
+    return JobDefinition.of(args_of(found[1])) if found else None

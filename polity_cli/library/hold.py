@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from polity_cli.client.client import Client
-from polity_cli.client.library_words import library_words
+from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.errors import (
     BadConfiguration,
@@ -321,7 +321,7 @@ class Hold:
             hint="wait longer, or see `polity doctor`",
         )
         self._leave(None)
-        with suppress(PolityError), library_words():
+        with suppress(PolityError), library_errors():
             raise why
         return why
 
@@ -349,7 +349,7 @@ class Hold:
     def _aborted(self) -> ElectionAborted:
         return ElectionAborted(f"the wait for {self.role} was aborted", may_take_effect=False)
 
-    @library_words()
+    @library_errors()
     def _acquire(self) -> Self:
         timer = None
         try:

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.library_words import reworded
+from polity_cli.client.library_errors import reworded
 from polity_cli.client.local import node_name
 from polity_cli.errors import PolityError, SerfProtocolError, SerfTimeout, SerfUnreachable
 from polity_cli.run.run_locks import remove_unused

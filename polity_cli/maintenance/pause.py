@@ -16,7 +16,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
-from polity_cli.maintenance.pin_cases import Case, running_service, unpin_words
+from polity_cli.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.run import disk_pins, pins, reasons
@@ -204,7 +204,7 @@ def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
     if _has_given_way_to_pin(session, role, deadline):
         raise Pinned(
             f"{role} was pinned while it was paused, so someone may be working on its disk",
-            hint=f"once that maintenance is over, run `{unpin_words(role)}`, and then try again",
+            hint=f"once that maintenance is over, run `{unpin_command(role)}`, and then try again",
         )
 
 

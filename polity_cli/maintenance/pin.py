@@ -277,7 +277,7 @@ class Unpinning:
         if not self._roles and disk_pins.blocks_starts(session.tenure_of(lock_of(seat), deadline=soon())):
             self.warnings.append(
                 f"{seat} stays pinned, because it was pinned with --no-start. "
-                f"When the work on its data is finished, run `{pin_cases.unpin_words(seat)}`"
+                f"When the work on its data is finished, run `{pin_cases.unpin_command(seat)}`"
             )
             return None
         role = _settled(session, seat)

@@ -136,15 +136,15 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
     if on not in (None, node):
         raise StillWorking(
             f"{seat} is running on {node}, so it cannot be pinned to {on}",
-            hint=f"to pin it where it is, run `{_pin_words(seat)}`. Otherwise, first transfer or pause the "
+            hint=f"to pin it where it is, run `{_pin_command(seat)}`. Otherwise, first transfer or pause the "
             "service",
         )
     if is_for_repair(case, on):
         raise StillWorking(
             f"{seat} was not pinned: it is not healthy, but it is still running on {node}, "
             "and a pin would not stop it",
-            hint=f"to mount the disk without the service, run `{_repair_words(case, node)}`. "
-            f"To keep the service running, run `{_pin_words(seat)}`",
+            hint=f"to mount the disk without the service, run `{_repair_hint(case, node)}`. "
+            f"To keep the service running, run `{_pin_command(seat)}`",
         )
     return None
 
@@ -266,7 +266,7 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
         raise StillWorking(
             f"{prefix} {work.missing_layer} is not up",
             hint=f"see `systemctl status {shell_word(work.missing_layer)}` on {node}. No other node will "
-            f"use the disk until you run `{unpin_words(case.seat)}`, so you can repair it there and "
+            f"use the disk until you run `{unpin_command(case.seat)}`, so you can repair it there and "
             "then start that unit",
         )
     if work.missing_layer:
@@ -321,7 +321,7 @@ def running_despite_no_start(case: Case) -> StillWorking:
     node = str(case.lock.holder)
     return StillWorking(
         f"{case.seat} was not pinned: it is running on {node}, and --no-start does not stop it",
-        hint=f"to stop it and keep it stopped, run `{_repair_words(case, node)}`",
+        hint=f"to stop it and keep it stopped, run `{_repair_hint(case, node)}`",
     )
 
 
@@ -331,16 +331,16 @@ def nothing_to_pin(role: str) -> StillWorking:
     )
 
 
-def _pin_words(seat: str) -> str:
+def _pin_command(seat: str) -> str:
     return f"polity pin {shell_word(split_seat(seat)[0])}"
 
 
-def _repair_words(case: Case, node: str) -> str:
+def _repair_hint(case: Case, node: str) -> str:
     role, _ = split_seat(case.seat)
-    words = "pin" if _nodes_without_no_start(case) else "pin --no-start"
-    word = shell_word(role)
-    return f"polity pause {word} && polity {words} {shell_option('--on', node)} {word}"
+    subcommand = "pin" if _nodes_without_no_start(case) else "pin --no-start"
+    quoted = shell_word(role)
+    return f"polity pause {quoted} && polity {subcommand} {shell_option('--on', node)} {quoted}"
 
 
-def unpin_words(seat: str) -> str:
+def unpin_command(seat: str) -> str:
     return f"polity unpin {shell_word(split_seat(seat)[0])}"

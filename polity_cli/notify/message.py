@@ -148,8 +148,8 @@ def _texts_that_fit(entries: Sequence[_MessageEntry], settings: NotifySettings, 
 
 def _summary(entries: Sequence[_MessageEntry]) -> str:
     counts = Counter(entry.label for entry in entries)
-    words = ", ".join(f"{count} {label}" for label, count in counts.items())
-    return f"And {words}: `polity status --all` lists the problems."
+    summary = ", ".join(f"{count} {label}" for label, count in counts.items())
+    return f"And {summary}: `polity status --all` lists the problems."
 
 
 def _text(entry: _MessageEntry, settings: NotifySettings) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.client.client import Client
-from polity_cli.client.library_words import reworded
+from polity_cli.client.library_errors import reworded
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError

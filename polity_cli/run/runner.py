@@ -236,11 +236,11 @@ class Runner:
 
     def _order(self, line: str) -> bool:
         """Send an order to the watchdog. Returns False if the watchdog has that order already."""
-        word = line.partition(" ")[0]
-        if self._orders.get(word) == line:
+        event = line.partition(" ")[0]
+        if self._orders.get(event) == line:
             return False
         self._watchdog.order(line)
-        self._orders[word] = line
+        self._orders[event] = line
         return True
 
     def _start_checks(self) -> None:
@@ -292,9 +292,9 @@ class Runner:
             self._stopped_by = self._stopped_by or number
             self._stop_checks()  # a server that shuts down may fail them
 
-    def _handle_event(self, word: str, *rest: str) -> None:
+    def _handle_event(self, event: str, *rest: str) -> None:
         """Handle an event of the watchdog."""
-        match word:
+        match event:
             case WatchdogEvent.STARTED:
                 self._pid = int(rest[0])
                 self._holder.on_start(boottime_s())

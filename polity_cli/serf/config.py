@@ -94,11 +94,11 @@ def read_serf_config(rpc_addr: str, pid: int = 0, directory: str = DEFAULT_DIREC
 
 
 def _config_of(process: Path) -> SerfConfig:
-    words = os.fsdecode((process / "cmdline").read_bytes()).removesuffix("\0").split("\0")
+    args = os.fsdecode((process / "cmdline").read_bytes()).removesuffix("\0").split("\0")
     cwd = os.readlink(process / "cwd")
     paths = []
     options: dict[str, Any] = {}
-    for option, value in _options(words[words.index("agent") + 1 if "agent" in words else 1 :]):
+    for option, value in _options(args[args.index("agent") + 1 if "agent" in args else 1 :]):
         if option in ("config-file", "config-dir"):  # either takes a file or a directory
             path = Path(cwd, value)
             paths.append(str(path.resolve() if ".." in path.parts else path))
@@ -111,16 +111,16 @@ def _config_of(process: Path) -> SerfConfig:
         elif option in _TEXTS:
             options[_TEXTS[option]] = value
     directory = next(filter(os.path.isdir, reversed(paths)), "")
-    return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process), command=tuple(words))
+    return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process), command=tuple(args))
 
 
-def _options(words: list[str]) -> Iterator[tuple[str, str]]:
+def _options(args: list[str]) -> Iterator[tuple[str, str]]:
     """Yield the options and their values, as Go's package `flag` does: up to the first other word."""
-    rest = iter(words)
-    for word in rest:
-        if word in ("-", "--") or not word.startswith("-"):
+    rest = iter(args)
+    for arg in rest:
+        if arg in ("-", "--") or not arg.startswith("-"):
             return
-        option, has_value, value = word.lstrip("-").partition("=")
+        option, has_value, value = arg.lstrip("-").partition("=")
         yield option, value if has_value or option in _SWITCHES else next(rest, "")
 
 

@@ -34,7 +34,7 @@ class AddCommand(NamedTuple):
     """The command that sets a role up as it is here. `options` are the stored ones, by name."""
 
     role: str
-    words: list[str]
+    args: list[str]
     options: Mapping[str, str] = {}
 
 
@@ -44,11 +44,11 @@ def add_commands() -> Iterator[AddCommand]:
         command = SupervisorCommand.of(service.command())
         if command.program:
             yield AddCommand(
-                service.definition().role, ["polity", *command.add_words()], options_in(command.options)
+                service.definition().role, ["polity", *command.add_args()], options_in(command.options)
             )
     for units in JobUnits.all():
         if job := units.definition():
-            yield AddCommand(job.role, ["polity", *job.add_words()], job.options)
+            yield AddCommand(job.role, ["polity", *job.add_args()], job.options)
 
 
 def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
@@ -57,7 +57,7 @@ def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
     if not_carried:
         comments.append("# Not included:")
         comments += [_comment(f"  {note}") for note in not_carried]
-    commands = [f"{' '.join(map(_word, line.words))} || failed {_quoted(line.role)}" for line in lines]
+    commands = [f"{' '.join(map(_word, line.args))} || failed {_quoted(line.role)}" for line in lines]
     parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _END]
     return "\n\n".join(parts)
 
@@ -67,10 +67,10 @@ def _comment(text: str) -> str:
     return "# " + "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
-def _word(word: str) -> str:
+def _word(arg: str) -> str:
     """Quote a word, but of an option only the value."""
-    option = re.fullmatch(r"(--[a-z-]+=)(.*)", word, re.DOTALL)
-    return option[1] + _quoted(option[2]) if option else _quoted(word)
+    option = re.fullmatch(r"(--[a-z-]+=)(.*)", arg, re.DOTALL)
+    return option[1] + _quoted(option[2]) if option else _quoted(arg)
 
 
 def _quoted(text: str) -> str:

@@ -74,14 +74,14 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
 def _serf_command(machine: LocalMachine) -> str:
     """Return the command that starts Serf by hand. A running Serf keeps its options, folder and user."""
     config = machine.config
-    words = list(config.command or ["serf", "agent", f"-config-dir={config.directory}"])
+    args = list(config.command or ["serf", "agent", f"-config-dir={config.directory}"])
     if config.sources.get(COMMAND_LINE, {}).get("encrypt_key"):  # the output may go into a log
         return "# restart the running Serf, with the same options and as the same user"
     if config.cwd != "/":
-        words = ["env", f"--chdir={config.cwd}", *words]
+        args = ["env", f"--chdir={config.cwd}", *args]
     if config.uid:
-        words = ["runuser", "-u", account_name(config.uid) or str(config.uid), "--", *words]
-    command = shlex.join(words)
+        args = ["runuser", "-u", account_name(config.uid) or str(config.uid), "--", *args]
+    command = shlex.join(args)
     return command if machine.serf is None else f"{command}   # in place of the running Serf"
 
 

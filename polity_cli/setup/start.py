@@ -29,16 +29,16 @@ def start_node(
     ready: NodeReadiness,
 ) -> tuple[BootstrapProgress, list[str]]:
     """Return the node's standing in the polity, and warnings. Raises PolityError."""
-    for words in steps.serf:
-        systemctl(*words)
+    for args in steps.serf:
+        systemctl(*args)
     with ready.connect() as serf:
         _set_tags(serf, machine, node, changes)
         try:
             # This comes first, because the Serf of a twin quits within seconds, and its log with it.
             _meet_others(serf, machine, node, seed, ready, has_restarted=bool(steps.serf))
         finally:
-            for words in steps.agent:
-                systemctl(*words)
+            for args in steps.agent:
+                systemctl(*args)
         if node.votes:
             ready.await_voter(serf)
         standing = ready.await_polity()

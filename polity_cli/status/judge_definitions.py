@@ -80,9 +80,9 @@ def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
 
 def _in_words(values: Mapping[str, OptionValue | None]) -> dict[str, str]:
     """Return a label for each node's value. Hashes stay hidden, because notifications leave the cluster."""
-    words: dict[str, str] = {}
+    labels: dict[str, str] = {}
     for value in values.values():
-        if value is not None and value.digest not in words:
-            is_telling = value.text and value.text not in (_UNSET, *words.values())
-            words[value.digest] = value.text if is_telling else f"variant {len(words) + 1}"
-    return {node: _UNSET if value is None else words[value.digest] for node, value in values.items()}
+        if value is not None and value.digest not in labels:
+            is_telling = value.text and value.text not in (_UNSET, *labels.values())
+            labels[value.digest] = value.text if is_telling else f"variant {len(labels) + 1}"
+    return {node: _UNSET if value is None else labels[value.digest] for node, value in values.items()}

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from polity_cli.client.explain import recall_words
+from polity_cli.client.explain import recall_command
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.service_hints import how_to_start
@@ -22,7 +22,7 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
 
 def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
     why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
-    hint = f"release the role with `{recall_words(seat.name, seat.tenure)}`"
+    hint = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
     if not seat.gone:
         node = seat.tenure.holder
         start = f"start `polity run` on {node}"
@@ -35,7 +35,9 @@ def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
 
 
 def _gone(role: str, seat: SeatFacts) -> Problem:
-    hint = f"if that node will not come back, release the role with `{recall_words(seat.name, seat.tenure)}`"
+    hint = (
+        f"if that node will not come back, release the role with `{recall_command(seat.name, seat.tenure)}`"
+    )
     return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _who_holds(seat), hint)
 
 

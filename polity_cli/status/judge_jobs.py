@@ -6,8 +6,8 @@ A failed job counts as healthy again only when a run succeeds, not when the next
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
-from polity_cli.client.explain import recall_words
-from polity_cli.client.reports import clear_words
+from polity_cli.client.explain import recall_command
+from polity_cli.client.reports import clear_command
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import is_after
 from polity_cli.run.reasons import ending_of
@@ -122,9 +122,11 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
 
 
 def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
-    word = shell_word(facts.role)
+    quoted = shell_word(facts.role)
     is_added = facts.origin == Origin.TIMER
-    see_output = f"`polity job logs {word}` shows its output" if is_added else f"see `polity slots {word}`"
+    see_output = (
+        f"`polity job logs {quoted}` shows its output" if is_added else f"see `polity slots {quoted}`"
+    )
     if not facts.use:
         return see_output
     if failure != facts.seats[0].runs[0]:
@@ -226,7 +228,7 @@ def _missed_hint(facts: RoleFacts) -> str:
     if seat.tenure.is_of_a_run and not seat.idle:
         return f"the role is in use by another command on {seat.tenure.holder}"
     if not seat.tenure.is_vacant:
-        recall = recall_words(seat.name, seat.tenure)
+        recall = recall_command(seat.name, seat.tenure)
         return (
             f"{seat.tenure.holder} still holds the job's role. If the job is not running there, run "
             f"`{recall}`"
@@ -250,7 +252,7 @@ def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
             text = f"{node} cannot run {role}: {found.work.failure}"
             hint = (
                 f"run `polity doctor` on {node}. If this warning remains after you fix the cause, run "
-                f"`{clear_words(role, node)}`"
+                f"`{clear_command(role, node)}`"
             )
             yield Problem(Level.WARNING, ProblemKind.UNFIT, role, text, hint, node)
 

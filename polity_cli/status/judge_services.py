@@ -153,13 +153,13 @@ def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
         is_unit_stopping = state is ProgressState.STOPPING and work.is_unit_stopping
         if work.is_pinned or not (state is ProgressState.STARTING or is_unit_stopping):
             continue
-        words = "still stopping" if is_unit_stopping else "not up"
+        summary = "still stopping" if is_unit_stopping else "not up"
         hint = f"if it takes longer than usual, see {service_hints.where_output_is(work)} on {node}"
         if work.phase_s >= LONGEST_START_S:
-            text = f"{role} is {words} on {node} after {duration(LONGEST_START_S)}"
+            text = f"{role} is {summary} on {node} after {duration(LONGEST_START_S)}"
             yield Problem(Level.ERROR, ProblemKind.SLOW_START, role, text, hint, node)
         elif work.phase_s >= HAND_OVER_S:
-            text = f"{role} is {words} on {node} after {duration(HAND_OVER_S)}"
+            text = f"{role} is {summary} on {node} after {duration(HAND_OVER_S)}"
             yield Problem(Level.WARNING, ProblemKind.NOT_UP, role, text, hint, node)
 
 

@@ -6,7 +6,7 @@ it is pasted as it stands, even if the service has changed state since.
 
 import re
 
-from polity_cli.client.reports import clear_words
+from polity_cli.client.reports import clear_command
 from polity_cli.consensus.history import UNHEALTHY
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import PAUSED
@@ -21,14 +21,17 @@ _NOT_ABOUT_DATA = re.compile(r"(?:status|ended with) (?:0|12[67]|2[0-4]\d)\b|oom
 
 def for_crashes(facts: RoleFacts, reason: str) -> str:
     """Return the hint for a service that keeps failing, most recently for this `reason`."""
-    word = shell_word(facts.role)
-    hint = f"`polity log {word}` shows each failure"
+    quoted = shell_word(facts.role)
+    hint = f"`polity log {quoted}` shows each failure"
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
     if can_pin_disk and any(_may_be_damaged_data(found.work, reason) for found in facts.reported):
         # A pin alone would keep a server running that is between two failures.
-        words = "pin --no-start" if all(found.work.can_block_starts for found in facts.reported) else "pin"
+        subcommand = (
+            "pin --no-start" if all(found.work.can_block_starts for found in facts.reported) else "pin"
+        )
         hint += (
-            f". To repair its data, if that is the cause, `polity pause {word} && polity {words} {word}` "
+            ". To repair its data, if that is the cause, "
+            f"`polity pause {quoted} && polity {subcommand} {quoted}` "
             "stops the service and mounts its disk"
         )
     return hint
@@ -49,7 +52,7 @@ def _may_be_damaged_data(work: WorkReport, reason: str) -> bool:
 
 def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
     """Return the hint for a service that no node holds."""
-    word = shell_word(facts.role)
+    quoted = shell_word(facts.role)
     if facts.waiting:
         remedy = why_none_starts(facts, seat)
     elif why := why_none_waits(facts):
@@ -57,12 +60,12 @@ def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
     elif _is_set_up_nowhere(facts):
         return (
             "no node reports this service any more. Set it up again, or, if it was renamed or removed, "
-            f"run `polity forget {word}`"
+            f"run `polity forget {quoted}`"
         )
     else:
         remedy = f"there is no standby: {how_to_start(facts, _node_to_start_on(facts, seat))}"
     retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    return f"{remedy}. `polity log {word}` shows why. To remove the service, use `{retire}`"
+    return f"{remedy}. `polity log {quoted}` shows why. To remove the service, use `{retire}`"
 
 
 def _is_set_up_nowhere(facts: RoleFacts) -> bool:
@@ -124,7 +127,7 @@ def for_unfit_node(facts: RoleFacts, node: str) -> str:
     if work is None or work.why:
         return f"run `polity doctor` on {node}. If the role has an `only_if` check, try that manually"
     if work.failure:
-        clear = clear_words(facts.role, node)
+        clear = clear_command(facts.role, node)
         return f"see {where_output_is(work)} on {node}. After you fix the cause, run `{clear}`"
     return f"run `polity doctor` on {node}"
 

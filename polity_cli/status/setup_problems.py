@@ -34,7 +34,7 @@ def find_setup_problems(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
 def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     """Yield these errors for stopped supervisors too, because the damage stays."""
     for role, works in managed_services_by_role(reports).items():
-        word = shell_word(role)
+        quoted = shell_word(role)
         for node, work in works.items():
             if work.mounted_beside:
                 text = (
@@ -42,8 +42,9 @@ def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
                     f"active on {work.mounted_beside}"
                 )
                 hint = (
-                    f"once `polity pause {word}` has succeeded, check the file system on one node. Then run "
-                    f"`polity clear {word}` and `polity resume {word}`"
+                    f"once `polity pause {quoted}` has succeeded, "
+                    "check the file system on one node. Then run "
+                    f"`polity clear {quoted}` and `polity resume {quoted}`"
                 )
                 yield Problem(Level.ERROR, ProblemKind.DOUBLE_MOUNT, role, text, hint, node)
 

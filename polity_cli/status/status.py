@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from polity_cli.client import own_voter
 from polity_cli.client.client import Client
-from polity_cli.client.explain import recall_words
+from polity_cli.client.explain import recall_command
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
@@ -220,7 +220,7 @@ class Status:
             "reason": "" if change is None else change.reason,
             "waiting": self._survey.waiting.get(seat.name),
             "idle": None if seat.idle is None else str(seat.idle),
-            "recall": recall_words(seat.name, seat.tenure) if is_stuck else None,
+            "recall": recall_command(seat.name, seat.tenure) if is_stuck else None,
         }
 
 

@@ -243,7 +243,7 @@ def unit_folder(wanted: str) -> str:
 
 def names_in(value: str) -> list[str]:
     """Split a property that lists units. systemctl quotes the names that have a backslash."""
-    return [re.sub(r"\\(.)", r"\1", word[1:-1]) if word[0] == '"' else word for word in value.split()]
+    return [re.sub(r"\\(.)", r"\1", arg[1:-1]) if arg[0] == '"' else arg for arg in value.split()]
 
 
 def notify(address: str, state: str) -> None:
@@ -252,9 +252,9 @@ def notify(address: str, state: str) -> None:
         channel.sendto(state.encode(), socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
 
 
-def systemctl(*words: str) -> str:
+def systemctl(*args: str) -> str:
     """Run systemctl and return its output. Raises Unfit."""
-    return run("systemctl", *words)
+    return run("systemctl", *args)
 
 
 def journal(unit: str) -> list[str]:
@@ -265,7 +265,7 @@ def journal(unit: str) -> list[str]:
 
 
 def run(
-    *words: str,
+    *args: str,
     timeout_s: float | None = _TIMEOUT_S,
     folder: str | None = None,
     environment: Mapping[str, str] | None = None,
@@ -273,7 +273,7 @@ def run(
     """Run a program and return its output. Raises Unfit."""
     try:
         done = subprocess.run(
-            words,
+            args,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             errors="replace",
@@ -282,7 +282,7 @@ def run(
             env=environment,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Unfit(f"`{shlex.join(words)}` failed: {error}") from None
+        raise Unfit(f"`{shlex.join(args)}` failed: {error}") from None
     if done.returncode:
-        raise Unfit(f"`{shlex.join(words)}` failed: {' '.join(done.stderr.split())}")
+        raise Unfit(f"`{shlex.join(args)}` failed: {' '.join(done.stderr.split())}")
     return done.stdout

@@ -56,9 +56,9 @@ def read(path: str) -> str:
     return ""
 
 
-def command_line(words: Iterable[str]) -> str:
+def command_line(args: Iterable[str]) -> str:
     """Words for ExecStart=, in which systemd expands nothing. See systemd.service(5)."""
-    return " ".join(map(_quoted, words))
+    return " ".join(map(_quoted, args))
 
 
 def script_line(script: str, name: str, arguments: Iterable[str]) -> str:
@@ -68,10 +68,10 @@ def script_line(script: str, name: str, arguments: Iterable[str]) -> str:
     return f'/bin/sh -c "\\\n{body}    " {command_line([name, *arguments])}'
 
 
-def words_of(line: str) -> list[str]:
+def args_of(line: str) -> list[str]:
     """Undo `command_line`."""
-    words = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
-    return [os.fsdecode(bare or _ESCAPE.sub(_unescaped, quoted)) for quoted, bare in words]
+    args = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
+    return [os.fsdecode(bare or _ESCAPE.sub(_unescaped, quoted)) for quoted, bare in args]
 
 
 def _unescaped(escape: re.Match[bytes]) -> bytes:
@@ -80,10 +80,10 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
     return escape[0][1:]
 
 
-def _quoted(word: str) -> str:
-    if re.fullmatch(r"[\w/.=@:-]+", word, re.ASCII):
-        return word
-    return f'"{_escaped(word)}"'
+def _quoted(arg: str) -> str:
+    if re.fullmatch(r"[\w/.=@:-]+", arg, re.ASCII):
+        return arg
+    return f'"{_escaped(arg)}"'
 
 
 def _escaped(text: str) -> str:

@@ -7,7 +7,7 @@ from typing import Any, Self, cast
 
 from polity_cli.client.drains import check_unreserved, drained, seems_drained
 from polity_cli.client.explain import error_of, paused, slot_taken
-from polity_cli.client.library_words import library_words
+from polity_cli.client.library_errors import library_errors
 from polity_cli.client.seats import Seat, Seating, all_held, seat_name
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -219,7 +219,7 @@ class FakeHold(Hold):
         self._run = cast(Any, self._fake)
         return self
 
-    @library_words()
+    @library_errors()
     def _acquire(self) -> Self:
         try:
             held = self._fake.acquire()

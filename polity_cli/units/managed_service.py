@@ -22,7 +22,7 @@ from typing import NamedTuple
 from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck, Job
 from polity_cli.system.systemd import FOLDER
-from polity_cli.system.unit_files import read, words_of
+from polity_cli.system.unit_files import args_of, read
 from polity_cli.units.definition import Definition
 
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
@@ -83,12 +83,12 @@ class SupervisorCommand(NamedTuple):
     @staticmethod
     def of(command: Sequence[str]) -> "SupervisorCommand":
         """Split a command. All parts are empty if it is not that of a supervisor."""
-        words = list(command)
-        if "supervise" not in words or "--" not in words:
+        args = list(command)
+        if "supervise" not in args or "--" not in args:
             return SupervisorCommand([], [], [])
-        verb = words.index("supervise")
-        dashes = words.index("--")
-        return SupervisorCommand(words[: verb - 1], words[verb + 1 : dashes], words[dashes + 1 :])
+        verb = args.index("supervise")
+        dashes = args.index("--")
+        return SupervisorCommand(args[: verb - 1], args[verb + 1 : dashes], args[dashes + 1 :])
 
     @staticmethod
     def for_add(
@@ -121,10 +121,10 @@ class SupervisorCommand(NamedTuple):
         values = self.values(name)
         return values[-1] if values else None
 
-    def add_words(self) -> list[str]:
+    def add_args(self) -> list[str]:
         """Return the arguments of the `polity` command that stores this line."""
-        words = ["service", "add", *(option for option in self.options if option not in _DEFAULTS)]
-        return [*words, "--", *self.units] if self.units else words
+        args = ["service", "add", *(option for option in self.options if option not in _DEFAULTS)]
+        return [*args, "--", *self.units] if self.units else args
 
     def shared_options(self) -> dict[str, list[str]]:
         """Return the members, and the values of each further option that all nodes must agree on."""
@@ -249,7 +249,7 @@ class ManagedService(NamedTuple):
     def command(self) -> list[str]:
         """Read the words of the supervisor's ExecStart=, the one record of a tie. Empty without the file."""
         found = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)
-        return words_of(found[1]) if found else []
+        return args_of(found[1]) if found else []
 
     def options(self) -> list[str]:
         return SupervisorCommand.of(self.command()).options

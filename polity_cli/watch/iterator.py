@@ -12,7 +12,7 @@ from typing import NamedTuple, Self
 
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
-from polity_cli.client.library_words import library_words
+from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
@@ -117,7 +117,7 @@ class Feed:
             self.stop()
 
     def _ask(self, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-        with library_words():
+        with library_errors():
             for reading in ask_quorum(self._client, self._stop, roles, last_term):
                 if reading.role:
                     self._follower.add(reading.role)

@@ -49,5 +49,5 @@ def test_nan_is_not_a_number_of_seconds() -> None:
 def test_another_process_gets_the_same_location_from_its_words(location):
     got = []
     command = click.command()(with_location(lambda location: got.append(location)))
-    command.main(location.words(), standalone_mode=False)
+    command.main(location.args(), standalone_mode=False)
     assert got == [location]

@@ -22,7 +22,8 @@ COMMAND = re.compile(
     r"|resume|run|service|slots|transfer|undrain|unpin|voters|who)\b[^`]*|(?:ls|mkdir|sed|fuser) [^`.]*)"
 )
 NOT_A_NAME = re.compile(
-    r"namespace_words\(.*|(shell_option|shell_line|shlex\.quote)\(.*|words|seats|tenure\.term|voter_set\.n .*"
+    r"namespace_option\(.*|(shell_option|shell_line|shlex\.quote)\(.*"
+    r"|option|subcommand|seats|tenure\.term|voter_set\.n .*"
 )
 
 
@@ -39,8 +40,8 @@ def unsafe_uses(text):
 
 def unsafe_hints(source):
     """The commands in f-strings that have a raw value, or options after a name, which may bring a `--`."""
-    if re.search(r"\bword = .*shell_word\(", source):  # quoted at its assignment
-        source = source.replace("{word}", "{shell_word(word)}")
+    if re.search(r"\bquoted = .*shell_word\(", source):  # quoted at its assignment
+        source = source.replace("{quoted}", "{shell_word(quoted)}")
     strings = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.JoinedStr)]
     commands = COMMAND.findall("`".join("`" + "".join(map(_shape, node.values)) + "`" for node in strings))
     return [command for command in commands if re.search(r"<raw>|<name> (<name>|--\w)", command)]
@@ -61,8 +62,8 @@ def test_the_checks_find_what_is_unsafe():
         'ssh "$(polity who -q a)"',
     ):
         assert unsafe_uses(line)
-    assert unsafe_hints('word = shell_word(role)\nf"use `polity log {role}`"')
-    assert not unsafe_hints('word = shell_word(role)\nf"use `polity log {word}`"')
+    assert unsafe_hints('quoted = shell_word(role)\nf"use `polity log {role}`"')
+    assert not unsafe_hints('quoted = shell_word(role)\nf"use `polity log {quoted}`"')
     assert unsafe_hints('f"use `polity voters add {node}`"')
     assert unsafe_hints('f"use `polity run {shell_word(role)} --wait`"')
 

@@ -77,7 +77,7 @@ def test_a_job_is_read_as_it_was_written() -> None:
     ],
 )
 def test_the_printed_line_adds_the_same_job(job: JobDefinition, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert added_by(job.add_words(), monkeypatch) == job._replace(since=0)
+    assert added_by(job.add_args(), monkeypatch) == job._replace(since=0)
 
 
 def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition:
@@ -104,7 +104,7 @@ print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/p
     for path, text in old.items():
         (tmp_path / os.path.basename(path)).write_text(text)
     units = JobUnits.of("backup")
-    printed = units.definition().add_words()
+    printed = units.definition().add_args()
     for words in (printed, [word for word in printed if word != "--no-cron-environment"]):
         again = added_by(words, monkeypatch)._replace(since=job.since)
         assert list(units.files(again, ["/usr/bin/polity"]).values()) == list(old.values())

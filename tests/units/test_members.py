@@ -11,7 +11,7 @@ from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
-from polity_cli.system.unit_files import command_line, words_of
+from polity_cli.system.unit_files import args_of, command_line
 from polity_cli.units.fences.watchdog import fed_for_s, fenced_bounds
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.containers import Container, ContainerState, ContainerWatch
@@ -36,7 +36,7 @@ def test_on_the_worst_clocks_the_reset_comes_after_the_kill_and_within_the_lease
 
 @given(st.lists(st.binary().map(os.fsdecode) | st.text('\\"x41%$ ')))
 def test_the_options_of_a_tie_are_read_as_they_were_written(words):
-    assert words_of(command_line(words)) == words
+    assert args_of(command_line(words)) == words
 
 
 def test_each_role_has_one_lock_with_a_usable_name():

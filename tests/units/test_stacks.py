@@ -306,9 +306,9 @@ def test_an_engine_that_is_a_member_answers_by_its_processes(docker, monkeypatch
 
 def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(members):
     members.states = {DOCKER: STOPPED, SHOP: STOPPED}
-    assert "--job-mode=ignore-dependencies" in members.start_words(DOCKER, ("restart",))
-    assert members.start_words(DOCKER, ("start",)) == ("start",)
-    assert members.start_words(SHOP, ("restart",)) == ("restart",)
+    assert "--job-mode=ignore-dependencies" in members.start_args(DOCKER, ("restart",))
+    assert members.start_args(DOCKER, ("start",)) == ("start",)
+    assert members.start_args(SHOP, ("restart",)) == ("restart",)
 
 
 def test_a_supervisor_does_not_wait_for_its_own_member():

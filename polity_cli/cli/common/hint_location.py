@@ -31,10 +31,10 @@ def with_same_location(hint: str) -> str:
         if name not in context.params:
             hint = hint.replace(f"--{name.replace('_', '-')} or {variable}", variable)
         elif value := context.params[name]:
-            word = shell_line([expanded(value)])
-            prefixes["polity"] += f"{variable}={word} "
+            quoted = shell_line([expanded(value)])
+            prefixes["polity"] += f"{variable}={quoted} "
             if name == "rpc_addr":
-                prefixes["serf"] += f"{variable}={word} "
+                prefixes["serf"] += f"{variable}={quoted} "
             elif name == "rpc_auth_file":
-                prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{word}) "
+                prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{quoted}) "
     return _COMMAND_START.sub(lambda start: start[0] + prefixes[start[1]], hint)

@@ -48,7 +48,7 @@ class Location(NamedTuple):
     namespace: str | None = None
     config: str | None = None
 
-    def words(self) -> tuple[str, ...]:
+    def args(self) -> tuple[str, ...]:
         """Return the given options as command line arguments for another `polity` process."""
         given = [(f"--{name.replace('_', '-')}", value) for name, value in self._asdict().items()]
         return tuple(word for name, value in given if value is not None for word in (name, value))

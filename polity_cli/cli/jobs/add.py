@@ -130,7 +130,7 @@ def _warn(text: str) -> None:
 
 
 def _stored(job: JobDefinition) -> str:
-    return f"  {shell_line(['polity', *job.add_words()])}"
+    return f"  {shell_line(['polity', *job.add_args()])}"
 
 
 def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str) -> None:

@@ -214,7 +214,7 @@ def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
         slot,
         line=schedule.line,
         reason=given["reason"],
-        connection_options=Location(**definition.location).words(),
+        connection_options=Location(**definition.location).args(),
         wait=True,
         # The timer cannot start the run for the next slot while this run waits.
         wait_for_s=(schedule.next(now) - now).total_seconds(),

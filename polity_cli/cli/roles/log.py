@@ -160,7 +160,7 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
         return f"{term:>{digits}}  {local_time(at)}  {printable(node):<{width}}  {printable(text)}".rstrip()
 
     lines = []
-    pending = [event._replace(text=_in_plain_words(event.text)) for event in events]
+    pending = [event._replace(text=_reason_text(event.text)) for event in events]
     for entry, earlier in _oldest_first(entries):
         while earlier is not None and pending and pending[0].at < entry.at:
             lines.append(line("", *pending.pop(0)))
@@ -170,7 +170,7 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
     return lines + [line("", *event) for event in pending]
 
 
-def _in_plain_words(reason: str) -> str:
+def _reason_text(reason: str) -> str:
     """Return the text to show for a stored reason. A note about a kill may follow the cause."""
     cause, separator, note = reason.partition("; ")
     return _PLAIN.get(cause, cause) + separator + note
@@ -185,7 +185,7 @@ def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
     reason, job = split_note(entry.reason)
     details = []
     if reason:
-        details.append(_in_plain_words(reason))
+        details.append(_reason_text(reason))
     if entry.slot:
         details.append(_slot_text(entry.slot, job))
     if move := move_of(entry, earlier):

@@ -38,7 +38,7 @@ class RunCommand(Command):
         return super().parse_args(ctx, _with_dashes(args, self.get_params(ctx)))
 
 
-def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[str]:
+def _with_dashes(args: list[str], params: Iterable[click.Parameter]) -> list[str]:
     """Insert `--` before CMD if it is missing. CMD starts at the second word that is not an option."""
     with_value = {
         name
@@ -48,13 +48,13 @@ def _with_dashes(words: list[str], params: Iterable[click.Parameter]) -> list[st
     }
     place = 0
     positional = 0
-    while place < len(words) and words[place] != "--":
-        if not words[place].startswith("-") or words[place] == "-":
+    while place < len(args) and args[place] != "--":
+        if not args[place].startswith("-") or args[place] == "-":
             positional += 1
             if positional == 2:
-                return [*words[:place], "--", *words[place:]]
-        place += 2 if words[place] in with_value else 1
-    return words
+                return [*args[:place], "--", *args[place:]]
+        place += 2 if args[place] in with_value else 1
+    return args
 
 
 def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
@@ -268,7 +268,7 @@ def run(
             slot,
             line=line or "",
             reason=reason,
-            connection_options=options.location.words(),
+            connection_options=options.location.args(),
             timeout_s=options.timeout,
             wait=options.wait or wait_for is not None,
             keep=keep,

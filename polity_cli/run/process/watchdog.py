@@ -54,7 +54,7 @@ _CHECK_STOPPED_S = 0.5
 """The maximum sleep, because a stopped command or a resume from suspend does not wake the watchdog."""
 _MOST_NAMED = 5
 """How many processes a message names at most."""
-_LAST_WORDS_S = 0.3
+_FINAL_MESSAGE_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves.
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
@@ -195,11 +195,11 @@ class _CommandWatchdog:
         cancelled_by = ""
         while not self.term:
             # Also read the orders that follow `go` in the pipe.
-            for word, *rest in self._next_orders():
-                if word == WatchdogOrder.GO:
+            for order, *rest in self._next_orders():
+                if order == WatchdogOrder.GO:
                     self.term = rest[0]
                     os.environ["POLITY_TERM"] = self.term
-                elif word == WatchdogOrder.SIGNAL and int(rest[0]) in STOP_SIGNALS:
+                elif order == WatchdogOrder.SIGNAL and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
             if self._is_done or self.is_orphan:
                 return False
@@ -261,7 +261,7 @@ class _CommandWatchdog:
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
         kill_at_s = min(started_s, self._deadline_s) + self._assignment.kill_grace_s
-        ask_at_s = started_s + min(_LAST_WORDS_S, self._assignment.kill_grace_s / 2) if names_rest else 0.0
+        ask_at_s = started_s + min(_FINAL_MESSAGE_S, self._assignment.kill_grace_s / 2) if names_rest else 0.0
         was_asked = False
         while not self._is_done:
             running, search_s = _search(command)
@@ -305,14 +305,14 @@ class _CommandWatchdog:
         self, command: RunningCommand | None = None, limit_s: float | None = None, end_fd: int | None = None
     ) -> None:
         """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
-        for word, *rest in self._next_orders(limit_s, end_fd):
-            if word == WatchdogOrder.STOP:
+        for order, *rest in self._next_orders(limit_s, end_fd):
+            if order == WatchdogOrder.STOP:
                 self._must_stop = True
-            elif word == WatchdogOrder.END and command is not None:
+            elif order == WatchdogOrder.END and command is not None:
                 self._must_stop = True
                 if not command.has_ended():
                     self._report(WatchdogEvent.ENDING)
-            elif word == WatchdogOrder.SIGNAL and command is not None:
+            elif order == WatchdogOrder.SIGNAL and command is not None:
                 is_allowed = command.signal(int(rest[0]))
                 if not is_allowed:
                     self._report(WatchdogEvent.REFUSED, rest[0])

@@ -294,21 +294,21 @@ class Attempts:
             if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _POLL_S  # a voter that has the reason may answer the next time
             why = "it will not be retried, because it may have succeeded"
-            raise self._last_word(latest, why, is_told=False)
+            raise self._final_error(latest, why, is_told=False)
         if latest.attempt > job.retries:
-            raise self._last_word(latest, "", is_told=True)
+            raise self._final_error(latest, "", is_told=True)
         if why := self._why_over():
-            raise self._last_word(latest, why, is_told=True)
+            raise self._final_error(latest, why, is_told=True)
         if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
             # If the failure is recent, the failed node reaches the same conclusion and reports it. Later,
             # that node may be down.
-            raise self._last_word(latest, "it is too late for another attempt", is_told=is_new)
+            raise self._final_error(latest, "it is too late for another attempt", is_told=is_new)
         if is_new:
             self._frontend.report(f"{described(job.role, latest)}; retrying in {job.retry_delay_s:g} s")
         handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if has_agent else _HOOKS_HANDICAP_S)
         return max(0.0, job.retry_delay_s + handicap_s - ended_ago_s)
 
-    def _last_word(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
+    def _final_error(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
         """Return the final error. With `is_told`, only the best-informed node reports it."""
         text = described(self._job.role, latest)
         if why:

@@ -32,7 +32,7 @@ class ComposeCommand(NamedTuple):
     """`project` and `files` are empty if the unit leaves them to Compose."""
 
     engine: str
-    words: tuple[str, ...]
+    args: tuple[str, ...]
     """The program and its options, up to the verb."""
     working_folder: str
     project: str
@@ -65,7 +65,7 @@ class ComposeCommand(NamedTuple):
         )
 
     def _has_stack_of(self, other: "ComposeCommand") -> bool:
-        return self.words == other.words and self.working_folder == other.working_folder
+        return self.args == other.args and self.working_folder == other.working_folder
 
     def is_all_that_ends(self, line: str) -> bool:
         """Return whether a command does nothing but end this stack."""
@@ -73,12 +73,12 @@ class ComposeCommand(NamedTuple):
             return False
         shell = rf"^\S*sh -\w+ (cd {re.escape(self.working_folder)}/? ?(&&|;) )?(exec )?"
         found = _END.fullmatch(re.sub(shell, "", line))
-        return found is not None and tuple(f"{found['program']}{found['options']}".split()) == self.words
+        return found is not None and tuple(f"{found['program']}{found['options']}".split()) == self.args
 
     @property
     def program(self) -> tuple[str, ...]:
         """The words that call Compose, without its options."""
-        return tuple(takewhile(lambda word: not word.startswith("-"), self.words))
+        return tuple(takewhile(lambda word: not word.startswith("-"), self.args))
 
     @property
     def default_project(self) -> str:
@@ -142,7 +142,7 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     env_files = values("--env-file") or [f"{env_folder}/.env"]
     return ComposeCommand(
         engine=engine,
-        words=tuple(f"{found['program']}{found['options']}".split()),
+        args=tuple(f"{found['program']}{found['options']}".split()),
         working_folder=working_folder,
         project=project_name(projects[-1]),
         project_folder=project_folder,
@@ -169,7 +169,7 @@ def _working_folder(state: State, earlier_commands: str) -> str:
 def _environment(state: State) -> dict[str, str]:
     variables: dict[str, str] = {}
     with suppress(ValueError):
-        variables = dict(word.split("=", 1) for word in shlex.split(state["Environment"]))
+        variables = dict(arg.split("=", 1) for arg in shlex.split(state["Environment"]))
     for path in re.findall(r"(/.*?) \(ignore_errors=", state["EnvironmentFiles"]):
         variables |= _variables_in(path)
     return variables

@@ -58,18 +58,18 @@ def _config_text(command: ComposeCommand) -> str:
     """Pass on the named services, because they activate their profiles. Compose 1 rejects them."""
     if command.services:
         with suppress(Unfit):
-            text = _run(command, *command.words, "config", *command.services)
+            text = _run(command, *command.args, "config", *command.services)
             if _value("name", text):
                 return text
-    text = _run(command, *command.words, "config")
+    text = _run(command, *command.args, "config")
     if command.services and _value("name", text):
         raise Unfit(f"Compose cannot resolve the services {', '.join(command.services)}")
     return text
 
 
-def _run(command: ComposeCommand, *words: str) -> str:
+def _run(command: ComposeCommand, *args: str) -> str:
     environment = os.environ | dict(command.variables)
-    return systemd.run(*words, timeout_s=ANSWER_S, folder=command.working_folder, environment=environment)
+    return systemd.run(*args, timeout_s=ANSWER_S, folder=command.working_folder, environment=environment)
 
 
 def _variables_of_compose_1(command: ComposeCommand) -> tuple[str, list[str]]:

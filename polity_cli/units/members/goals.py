@@ -23,7 +23,7 @@ class ResourceGoal(Enum):
 
 class Start(NamedTuple):
     unit: str
-    words: tuple[str, ...] = ("start",)
+    args: tuple[str, ...] = ("start",)
     """The verb of `systemctl`, and its options."""
 
 

@@ -273,15 +273,15 @@ class Group:
             self._watcher.wait(refresh)
 
     def _start(self, shift: _ResourceGoalPeriod, start: Start) -> None:
-        logger.debug("%s: asking systemd for a %s", start.unit, start.words[0])
+        logger.debug("%s: asking systemd for a %s", start.unit, start.args[0])
         if shift.refusals.pop(start.unit, None):
             shift.over.wait(_REFUSED_S)
         try:
             self._members.prepare_start(start.unit)
-            words = self._members.start_words(start.unit, start.words)
+            args = self._members.start_args(start.unit, start.args)
             with self._starting:
                 if not shift.over.is_set():
-                    systemd.systemctl(*words, "--no-block", "--", start.unit)
+                    systemd.systemctl(*args, "--no-block", "--", start.unit)
         except (Unfit, OSError) as error:
             logger.warning("%s cannot be started: %s", start.unit, error)
             shift.refusals[start.unit] = str(error)

@@ -220,7 +220,7 @@ def _calls_su(state: State) -> bool:
     """Return whether a start command, or a script that it names, mentions su or its like."""
     commands = systemd.commands_in(f"{state['ExecStartPre']} {state['ExecStart']} {state['ExecStartPost']}")
     lines = [command.line for command in commands]
-    scripts = [_script_at(word) for line in lines for word in line.split() if word.startswith("/")]
+    scripts = [_script_at(arg) for line in lines for arg in line.split() if arg.startswith("/")]
     return any(_SU_CALL.search(text) for text in [*lines, *scripts])
 
 

@@ -118,11 +118,11 @@ class Members:
         """Note what the stop of a unit must check, before its start. Raises Unfit, OSError."""
         self.kind(name, self.states[name]).prepare_start(self)
 
-    def start_words(self, name: str, words: tuple[str, ...]) -> tuple[str, ...]:
+    def start_args(self, name: str, args: tuple[str, ...]) -> tuple[str, ...]:
         """Return a verb of `systemctl` and its options, with those that the unit's kind needs."""
-        if words != ("restart",):
-            return words
-        return *words, *self.kind(name, self.states[name]).restart_options
+        if args != ("restart",):
+            return args
+        return *args, *self.kind(name, self.states[name]).restart_options
 
     def end_remains(self, name: str, state: State) -> bool:
         """End what a crashed unit has left. Returns whether it can start again. Raises Unfit."""

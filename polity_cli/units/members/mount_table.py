@@ -65,8 +65,8 @@ def type_and_options(point: str) -> tuple[str, set[str]] | None:
     for line in reversed(lines):
         entry = _parse(line)
         if entry.point == point:
-            words = line.rstrip("\n").split(" ")
-            return entry.type, {*words[5].split(","), *words[-1].split(",")}
+            fields = line.rstrip("\n").split(" ")
+            return entry.type, {*fields[5].split(","), *fields[-1].split(",")}
     return None
 
 
@@ -144,8 +144,8 @@ def _path_and_mount_id(link: str) -> tuple[str, str]:
     fd = os.open(link, os.O_PATH)  # this does not open the file itself
     try:
         with open(f"/proc/self/fdinfo/{fd}") as file:
-            words = file.read().split()
-        return os.readlink(f"/proc/self/fd/{fd}"), words[words.index("mnt_id:") + 1]
+            fields = file.read().split()
+        return os.readlink(f"/proc/self/fd/{fd}"), fields[fields.index("mnt_id:") + 1]
     finally:
         os.close(fd)
 
@@ -160,9 +160,9 @@ def _entries(pid: int | str) -> list[MountEntry]:
 
 
 def _parse(line: str) -> MountEntry:
-    words = line.split(" ")
-    dash = words.index("-")
-    fields = [*words[2:5], *words[dash + 1 : dash + 3]]
+    columns = line.split(" ")
+    dash = columns.index("-")
+    fields = [*columns[2:5], *columns[dash + 1 : dash + 3]]
     return MountEntry(*map(_unescape, fields))
 
 

@@ -103,8 +103,8 @@ class Stack:
         names = self._ask("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
         return container.name in names.split()  # the filter also takes longer names
 
-    def _ask(self, *words: str) -> str:
-        return systemd.run(self.engine, *words, timeout_s=ANSWER_S)
+    def _ask(self, *args: str) -> str:
+        return systemd.run(self.engine, *args, timeout_s=ANSWER_S)
 
     def _inspect(self) -> list[Any]:
         ids = self._ids()
@@ -121,7 +121,7 @@ class Stack:
         command = self.command
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
         rows = [_ContainerRow(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
-        key = (command.words, command.working_folder, command.project, command.services, command.profiles)
+        key = (command.args, command.working_folder, command.project, command.services, command.profiles)
         earlier = _VERDICTS.get(key, {})
         verdicts = {row.id: earlier[row.id] for row in rows if row.id in earlier}
         new = [row for row in rows if row.id not in verdicts and self._is_candidate(row)]

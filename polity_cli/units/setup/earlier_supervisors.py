@@ -11,7 +11,7 @@ from polity_cli.units.supervisor.record import Mode, Record
 _REPLACES = "replaces its program"
 _WAS_STOPPED = "was stopped, so this node does not stand by until `systemctl start` or a boot"
 _RUNS = re.compile(r"runs .*? for (?P<seat>.*) \(term \d+\)(?P<pinned>, pinned)?")
-_MODES_BY_FIRST_WORDS = {
+_MODES_BY_PREFIX = {
     "standing by": Mode.STANDING_BY,
     "does not stand by": Mode.UNFIT,
     "adopts ": Mode.ADOPTING,
@@ -33,7 +33,7 @@ def record_in(status: str, role: str | None) -> Record | None:
     if runs := _RUNS.fullmatch(status):
         seat = 1 if runs["seat"] == role else split_seat(runs["seat"])[1]
         return Record(Mode.PINNED if runs["pinned"] else Mode.RUNNING, status, seat=seat)
-    for words, mode in _MODES_BY_FIRST_WORDS.items():
-        if status.startswith(words):
+    for args, mode in _MODES_BY_PREFIX.items():
+        if status.startswith(args):
             return Record(mode, status, is_waiting=mode is Mode.STANDING_BY)
     return Record(None, status)

@@ -19,7 +19,7 @@ from polity_cli.run import pins, reasons, work_lock
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
-from polity_cli.system.unit_files import FileChanges, apply, command_line, read, words_of
+from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
@@ -39,7 +39,7 @@ class Target(NamedTuple):
 
     @staticmethod
     def of(service: ManagedService) -> "Target":
-        return Target(service, SupervisorCommand.of(service.command() or words_of(read(service.tombstone))))
+        return Target(service, SupervisorCommand.of(service.command() or args_of(read(service.tombstone))))
 
     @property
     def definition(self) -> Definition:

@@ -245,8 +245,8 @@ class MultipathDisk(ScsiDisk):
         """Register through mpathpersist, which also tells multipathd the key."""
         _output(self.path, run("mpathpersist", *options, self.path))
 
-    def _ask_daemon(self, *words: str) -> str:
-        done = run("multipathd", *words)
+    def _ask_daemon(self, *args: str) -> str:
+        done = run("multipathd", *args)
         if done.returncode:
             raise Unfit(
                 f"multipathd did not respond to a query about {self.path}",
@@ -291,9 +291,9 @@ def _persist(path: str, *options: str) -> str:
     return _command(path, "sg_persist", "--no-inquiry", "--readonly", *options, path)
 
 
-def _command(path: str, *words: str) -> str:
+def _command(path: str, *args: str) -> str:
     for _ in range(_ATTEMPTS):
-        done = run(*words)
+        done = run(*args)
         if done.returncode != _UNIT_ATTENTION:
             break
     if done.returncode == _CONFLICT:
@@ -316,12 +316,12 @@ def _output(path: str, done: subprocess.CompletedProcess[str]) -> str:
 
 def run(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run one of the tools. The simulation replaces this function."""
-    words = [devices.program(name, _PACKAGES[name]), *arguments]
+    args = [devices.program(name, _PACKAGES[name]), *arguments]
     try:
         return subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=devices.ANSWER_S
+            args, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=devices.ANSWER_S
         )
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(words, 1, "", f"no answer within {devices.ANSWER_S:g} s")
+        return subprocess.CompletedProcess(args, 1, "", f"no answer within {devices.ANSWER_S:g} s")
     except OSError as error:
-        return subprocess.CompletedProcess(words, 1, "", str(error))
+        return subprocess.CompletedProcess(args, 1, "", str(error))

@@ -75,7 +75,7 @@ class Call:
                 config=os.devnull,
             ),
         )
-        job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.words())
+        job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.args())
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
         job = job._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)

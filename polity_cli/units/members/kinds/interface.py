@@ -58,14 +58,14 @@ class MemberKind(ABC):
 
     def flaw_of_file(self, state: State) -> ServiceProblem | None:
         """Return why systemd has no usable file for the unit. No other flaw is sought then."""
-        word = shell_word(self.name)
+        quoted = shell_word(self.name)
         if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
             return ServiceProblem(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
         if state["LoadState"] == LoadState.MASKED:
-            return ServiceProblem(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {word}`")
+            return ServiceProblem(Effect.UNFIT, f"{self.name} is masked", f"run `systemctl unmask {quoted}`")
         if state["LoadState"] != LoadState.LOADED:
             return ServiceProblem(
-                Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {word}` shows why"
+                Effect.UNFIT, f"systemd cannot load {self.name}", f"`systemctl status {quoted}` shows why"
             )
         return None
 

@@ -178,8 +178,8 @@ def _any_disk_check(service: ManagedService, mount_file: str, mount_drop_in: str
     An instance is named after its device. If a boot follows an edit of fstab, polity has not seen that name.
     """
     test = 'test -e "$1" || test ! -e "$2" || ! grep -qsxF "Requires=$4" "$3"'
-    words = ["/bin/sh", "-c", test, "polity", service.permit, mount_drop_in, mount_file]
+    args = ["/bin/sh", "-c", test, "polity", service.permit, mount_drop_in, mount_file]
     return f"""[Service]
 # Another node may have the disk of this mount. All other disks are checked as usual.
-ExecCondition={command_line(words)} %n
+ExecCondition={command_line(args)} %n
 """

@@ -79,9 +79,7 @@ class StackKind(ContainerKind):
                 f"polity cannot determine whether {self.name} starts {names}, and does not monitor those "
                 "containers"
             )
-            hint = (
-                f"make `{shlex.join(stack.command.words)} config` work on this node, or {self._naming_hint}"
-            )
+            hint = f"make `{shlex.join(stack.command.args)} config` work on this node, or {self._naming_hint}"
             yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
     def _restart_policy(

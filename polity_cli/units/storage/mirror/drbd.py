@@ -30,10 +30,10 @@ def status() -> str:
         raise Unfit(f"the state of DRBD cannot be read: {error}", hint="see `journalctl -k`") from None
 
 
-def run(name: str, *words: str, timeout_s: float = _ANSWER_S) -> str:
+def run(name: str, *args: str, timeout_s: float = _ANSWER_S) -> str:
     """Run a program, and return its output. Raises Unfit."""
     package = "kmod" if name == "modprobe" else "drbd-utils"
-    return systemd.run(program(name, package), *words, timeout_s=timeout_s)
+    return systemd.run(program(name, package), *args, timeout_s=timeout_s)
 
 
 def version() -> str:

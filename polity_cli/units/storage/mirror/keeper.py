@@ -294,12 +294,12 @@ class MirrorController:
                 return True
         return False
 
-    def administer(self, *words: str) -> None:
+    def administer(self, *args: str) -> None:
         """Run a command of drbdadm, and log it unless it keeps failing. Raises Unfit."""
         if not self.repair_error:
-            logger.info("running `drbdadm %s %s`", " ".join(words), self.resource.name)
+            logger.info("running `drbdadm %s %s`", " ".join(args), self.resource.name)
         options = configuration.drbdadm_options(self.resource.fallback)
-        drbd.run("drbdadm", *words, *options, self.resource.name)
+        drbd.run("drbdadm", *args, *options, self.resource.name)
 
     def command(self, name: str, *options: str) -> None:
         """Run a command of drbdsetup, which works even while DRBD's files have an error. Raises Unfit."""

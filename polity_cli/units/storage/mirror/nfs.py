@@ -33,7 +33,7 @@ def close_sockets() -> None:
 
 
 def _list_sockets(*options: str) -> str:
-    words = [*options, "--tcp", "--numeric", "--no-header"]
+    args = [*options, "--tcp", "--numeric", "--no-header"]
     for state in _STATES:
-        words += ["state", state]
-    return systemd.run(program("ss", "iproute2"), *words, f"sport = :{_PORT}").strip()
+        args += ["state", state]
+    return systemd.run(program("ss", "iproute2"), *args, f"sport = :{_PORT}").strip()

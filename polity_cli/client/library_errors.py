@@ -2,8 +2,8 @@
 
 The CLI and the library share the code that raises errors, and its messages are written for the CLI. A `Hint`
 carries its own library wording, and `PHRASES` covers the few messages that differ. Complete commands for an
-operator, such as `polity recall ...`, are left unchanged. `tests/library/test_words.py` detects any text that
-was missed.
+operator, such as `polity recall ...`, are left unchanged. `tests/library/test_error_wording.py` detects any
+text that was missed.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ def reworded(text: str) -> str:
 
 
 @contextmanager
-def library_words() -> Iterator[None]:
+def library_errors() -> Iterator[None]:
     """Reword the error that leaves this block or function, and the errors that its traceback shows."""
     try:
         yield
@@ -53,10 +53,10 @@ def library_words() -> Iterator[None]:
 
 
 def rewords_errors(cls: type[T]) -> type[T]:
-    """Put the constructor and each public method of a class under `library_words`."""
+    """Put the constructor and each public method of a class under `library_errors`."""
     for name, member in list(vars(cls).items()):
         if isinstance(member, classmethod):
-            setattr(cls, name, classmethod(library_words()(member.__func__)))
+            setattr(cls, name, classmethod(library_errors()(member.__func__)))
         elif isfunction(member) and (name == "__init__" or not name.startswith("_")):
-            setattr(cls, name, library_words()(member))
+            setattr(cls, name, library_errors()(member))
     return cls

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli import BadInput, Polity, PolityError
-from polity_cli.client.library_words import PHRASES, reworded
+from polity_cli.client.library_errors import PHRASES, reworded
 from polity_cli.devcluster import wait_for
 from polity_cli.hints import WAIT_LONGER
 from tests.support.imports import PACKAGE, imports
@@ -18,11 +18,11 @@ OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
 FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|same|another|one) command\b")
 
 ONLY_COMMANDS = {
-    "client/explain.py:recall_words": "part of an operator's command",
+    "client/explain.py:recall_command": "part of an operator's command",
     "client/local.py:open_ledger": "for --cached",
     "config/failover.py": "the configuration file has commands",
     "config/notify.py": "the configuration file has commands",
-    "config/settings.py:namespace_words": "part of an operator's command",
+    "config/settings.py:namespace_option": "part of an operator's command",
     "maintenance/pin_cases.py": "the library cannot pin",
     "status/judge_supervisors.py:_down_under_pin": "the option with which an operator has pinned",
     "status/service_hints.py:for_crashes": "part of an operator's command",
@@ -66,7 +66,7 @@ def library_files():
             found.add(path)
             modules = imports(ast.parse(path.read_text()))
             waiting += [PACKAGE.parent / Path(*module.split(".")).with_suffix(".py") for module in modules]
-    return sorted(found - {PACKAGE / "client" / "library_words.py"})
+    return sorted(found - {PACKAGE / "client" / "library_errors.py"})
 
 
 def texts(node, function=""):
@@ -109,7 +109,7 @@ def test_no_text_that_can_reach_a_program_speaks_of_commands(all_texts):
             }
             excused |= excuses
             found += [] if excuses else [f"{file}:{function}: {text}"]
-    assert found == [], "use a Hint, or add a phrase to client/library_words.py"
+    assert found == [], "use a Hint, or add a phrase to client/library_errors.py"
     assert excused == ONLY_COMMANDS.keys()
 
 
