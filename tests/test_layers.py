@@ -122,7 +122,7 @@ def test_the_holder_has_no_clock_and_no_input_or_output():
 
 def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
     units = PACKAGE / "units"
-    of_members = [units / "members" / f"{name}.py" for name in ("starts", "judge", "snapshot")]
+    of_members = [units / "members" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]
     for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_members]:
         modules = set(imports(ast.parse(path.read_text())))
         foreign = {name for name in modules if not name.startswith("polity_cli.")}

@@ -31,7 +31,7 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
     if facts is None:
         tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
         facts = survey.update(session, tenures, may_ask=False)
-    work = survey.judge(facts)
+    work = survey.evaluate(facts)
     for state, found in (("drained", work.drained), ("paused", work.paused)):
         for name, reason, _ in found if is_confirmed else ():
             yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")

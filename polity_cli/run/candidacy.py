@@ -139,21 +139,21 @@ class Candidacy:
             raise slot_paused(job)
         if not (job.wait or job.slot):
             self._found_taken.setdefault(job.role, held)
-        state = self._judge_holder(session, job, held)
+        state = self._evaluate_holder(session, job, held)
         if state is LeaseVerdict.LAPSED and _may_take_over(job, held):
             return self._take_over(session, job, lock, held)
         self.lost_in = held
         is_in_doubt = state is LeaseVerdict.UNKNOWN and self._is_worth_a_retry(session, job, held)
         raise lost_to(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
 
-    def _judge_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
+    def _evaluate_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
         if job.role not in self._watches or self._watches[job.role].term != held.term:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
             if _may_spare_slot(job, held):
                 return LeaseVerdict.UNKNOWN  # most holders use their slot in a moment
         if _may_take_over(job, held) or (_may_spare_slot(job, held) and not job.wait):
-            return self._watches[job.role].judge(session, job.role, held, Deadline(job.query_timeout_s))
+            return self._watches[job.role].evaluate(session, job.role, held, Deadline(job.query_timeout_s))
         return LeaseVerdict.STAYS
 
     def _is_worth_a_retry(self, session: Session, job: Job, held: Tenure) -> bool:

@@ -163,7 +163,7 @@ class Reporter:
         """Report that the command was killed at a time when no voter could log it."""
         self.describe(kills=(str(int(time())),))
 
-    def judge_start(self, *, is_excused: bool) -> None:
+    def override_start_result(self, *, is_excused: bool) -> None:
         """Override whether the next stop counts as a failed start, for cases that the phases do not cover."""
         with self._lock:
             self._was_steady = is_excused

@@ -94,18 +94,20 @@ class HolderWatch:
         """The number of renewals seen at each voter."""
         self._idle_since_s: float | None = None
 
-    def judge(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
+    def evaluate(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
         """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
         holders_leases = [lease for lease in leases if lease.term == tenure.term]
         if _may_run(tenure, leases):
-            return self._judge_renewals(holders_leases, asked_s, is_alive=seems_alive(session, tenure.holder))
+            return self._evaluate_renewals(
+                holders_leases, asked_s, is_alive=seems_alive(session, tenure.holder)
+            )
         if holders_leases:
             return LeaseVerdict.LAPSED if lease_is_over(tenure, leases) else LeaseVerdict.STAYS
-        return self._judge_without_lease(tenure, asked_s)
+        return self._evaluate_without_lease(tenure, asked_s)
 
-    def _judge_renewals(
+    def _evaluate_renewals(
         self, holders_leases: Collection[Lease], asked_s: float, *, is_alive: bool
     ) -> LeaseVerdict:
         """Count the holder's renewals while any lease may still run. The holder may have none yet."""
@@ -119,7 +121,7 @@ class HolderWatch:
             LeaseVerdict.STAYS if max(self._renewals.values(), default=0) >= needed else LeaseVerdict.UNKNOWN
         )
 
-    def _judge_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
+    def _evaluate_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
         if self._idle_since_s is None:
             self._idle_since_s = boottime_s()
         wait_limit_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
@@ -155,4 +157,4 @@ class DeadRunDetector:
     def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
         """Return whether a run holds the role whose lease is over. Raises NoQuorum, SerfError."""
         watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
-        return watch.judge(session, role, tenure, deadline) is LeaseVerdict.LAPSED
+        return watch.evaluate(session, role, tenure, deadline) is LeaseVerdict.LAPSED

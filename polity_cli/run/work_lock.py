@@ -196,7 +196,7 @@ class WorkLock:
             self._watch = HolderWatch(tenure.term, self._job.bounds)
         if not tenure.is_leased:
             return False
-        return self._watch.judge(session, name, tenure, _soon()) is LeaseVerdict.LAPSED
+        return self._watch.evaluate(session, name, tenure, _soon()) is LeaseVerdict.LAPSED
 
     def _confirm(self, session: Session, name: str, tenure: Tenure) -> HeldRole | None:
         """Record a lease, and have a quorum confirm the lock. Returns None if the tenure is over."""

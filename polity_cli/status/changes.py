@@ -23,7 +23,7 @@ from polity_cli.consensus.slot import is_after, order_of
 from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
-from polity_cli.run.slots.runs import SlotOutcome, SlotRun, judged_by_lease, read_log, slot_runs
+from polity_cli.run.slots.runs import SlotOutcome, SlotRun, read_log, slot_runs, with_lease_expiry
 from polity_cli.run.slots.slot_user import split_note
 from polity_cli.system.clock import DAY_S, Deadline, utc
 from polity_cli.transport.port import ANSWER_S
@@ -228,7 +228,7 @@ class RecentChanges:
             for role, runs in self._slots.items():
                 if role not in running:
                     tenure = self._tenures[role]
-                    self._slots[role] = judged_by_lease(session, role, tenure, runs, deadline=deadline)
+                    self._slots[role] = with_lease_expiry(session, role, tenure, runs, deadline=deadline)
 
     def _answer_by(self) -> Deadline:
         return Deadline(_ASK_ONCE_FOR_S if self._is_once else ANSWER_S)

@@ -60,7 +60,7 @@ def miss_by_service(
     return None
 
 
-def judge_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+def evaluate_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     """Warn if the job's service is gone, or can move to a node that lacks the job."""
     service = _service_of(facts)
     if not service:

@@ -18,7 +18,7 @@ from enum import StrEnum
 
 
 class ProblemKind(StrEnum):
-    # Services: `judge_services.py`, `judge_leases.py` and `judge_supervisors.py`
+    # Services: `service_problems.py`, `lease_problems.py` and `supervisor_problems.py`
     BLOCKED = "blocked"
     CRASHING = "crashing"
     DOWN = "down"
@@ -34,10 +34,10 @@ class ProblemKind(StrEnum):
     RESTARTED = "restarted"
     OLD_SUPERVISOR = "old_supervisor"
 
-    # Services on a mirrored disk: `judge_mirrors.py`
+    # Services on a mirrored disk: `mirror_problems.py`
     DEGRADED_MIRROR = "degraded_mirror"
 
-    # Jobs: `judge_jobs.py`, `schedules.py` and `jobs_with_services.py`
+    # Jobs: `job_problems.py`, `schedules.py` and `jobs_with_services.py`
     FAILED = "failed"
     CUT_OFF = "cut_off"
     MISSED = "missed"
@@ -48,11 +48,11 @@ class ProblemKind(StrEnum):
     UNKNOWN_SCHEDULE = "unknown_schedule"
     APART = "apart"
 
-    # Services and jobs alike: their files above, and `judge_definitions.py`
+    # Services and jobs alike: their files above, and `definition_problems.py`
     UNFIT = "unfit"
     DIFFERS = "differs"
 
-    # The holders of all roles: `judge_holders.py`
+    # The holders of all roles: `holder_problems.py`
     IDLE = "idle"
     HOLDER_GONE = "holder_gone"
 
@@ -66,7 +66,7 @@ class ProblemKind(StrEnum):
     TWO_ROLES = "two_roles"
     HIDDEN_JOB = "hidden_job"
 
-    # Nodes and voters: `judge_nodes.py`
+    # Nodes and voters: `node_problems.py`
     CANNOT_WRITE = "cannot_write"
     LOW_DISK = "low_disk"
     BAD_CONFIG = "bad_config"
@@ -75,6 +75,6 @@ class ProblemKind(StrEnum):
     NO_SPARE = "no_spare"
     NO_WRITES = "no_writes"
 
-    # Drains and pauses: `judge_maintenance.py`
+    # Drains and pauses: `maintenance_problems.py`
     LONG_DRAIN = "long_drain"
     LONG_PAUSE = "long_pause"

@@ -10,8 +10,8 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 from polity_cli.run.slots.runs import MAY_TAKE_S, slot_time
-from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.node_problems import grouped
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import Origin
 
@@ -113,7 +113,9 @@ def _still_has_cron_line(found: Reported, now_s: float) -> bool:
     return found.work.called_at >= time_of(times.due).timestamp()
 
 
-def judge_schedules(facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float) -> Iterator[Problem]:
+def evaluate_schedules(
+    facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float
+) -> Iterator[Problem]:
     """Warn if nodes differ in the job's schedule, unless somebody is changing it just now."""
     nodes = [found for schedule in schedules for found in schedule.nodes]
     zones = {schedule.zone for schedule in schedules if schedule.zone}  # a zone without a name may be any
@@ -137,7 +139,7 @@ def judge_schedules(facts: RoleFacts, schedules: list[ReportedSchedule], now_s: 
     yield Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, text, hint)
 
 
-def judge_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> Iterator[Problem]:
+def evaluate_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> Iterator[Problem]:
     """Warn of a schedule whose times are not known, because a missed run would go unnoticed."""
     unreadable = next((schedule for schedule in schedules if schedule.times is None), None)
     if unreadable is None:

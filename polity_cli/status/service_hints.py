@@ -1,4 +1,4 @@
-"""Hints for the problems that `judge_services.py` finds.
+"""Hints for the problems that `service_problems.py` finds.
 
 A hint is derived from the same cluster view as its problem. Each command in it must do what the hint says if
 it is pasted as it stands, even if the service has changed state since.

@@ -1,4 +1,4 @@
-"""Decides which state a service is in. `judge_services.py` finds the problems that follow from it."""
+"""Decides which state a service is in. `service_problems.py` finds the problems that follow from it."""
 
 from polity_cli.status.crashes import is_between_tries, recent_crashes
 from polity_cli.status.work import RoleFacts, SeatFacts, ServiceState

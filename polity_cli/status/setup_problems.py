@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 from itertools import combinations
 
 from polity_cli.consensus.shell import shell_word
-from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.node_problems import grouped
 from polity_cli.status.work import Level, Problem
 from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.wire.managed_services import Effect, Match, RoleResources, flaws_in, managed_services_by_role

@@ -20,7 +20,7 @@ from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, answering_voters
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
-from polity_cli.status.judge_nodes import VoterHealth
+from polity_cli.status.node_problems import VoterHealth
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, utc
@@ -131,7 +131,7 @@ class Status:
                     if voters is not None:
                         voters = voters.with_reports(self._survey.reports)
                     self._nodes = _nodes(session, voters, self._survey.reports)
-                work = self._survey.judge(self._facts, _voters(voters) if voters else None)
+                work = self._survey.evaluate(self._facts, _voters(voters) if voters else None)
         except PolityError as failure:
             error = error or failure
         return self._view_of(voters, work, error)

@@ -1,4 +1,5 @@
-"""Gathers the facts that `judge.py` needs, which are the cluster view and the recent history of each role."""
+"""Gathers the facts that `evaluation.py` needs, which are the cluster view and the recent history of each
+role."""
 
 import os
 from collections import defaultdict
@@ -16,9 +17,9 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run.pins import Pin, pin_in
 from polity_cli.status.changes import RecentChanges
+from polity_cli.status.evaluation import evaluate
 from polity_cli.status.idle import IdleCause, IdleRoles
-from polity_cli.status.judge import judge
-from polity_cli.status.judge_nodes import VoterHealth, is_clock_right
+from polity_cli.status.node_problems import VoterHealth, is_clock_right
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
 from polity_cli.view.reader import read_view
@@ -121,8 +122,8 @@ class StatusSurvey:
             seats_by_role[roles.role_of[name]].append(seat)
         return [RoleFacts(role, roles.uses.get(role), seats) for role, seats in seats_by_role.items()]
 
-    def judge(self, facts: Iterable[RoleFacts], voters: VoterHealth | None = None) -> Work:
-        return judge(facts, self._view, self._asked_at, voters, self.marks)
+    def evaluate(self, facts: Iterable[RoleFacts], voters: VoterHealth | None = None) -> Work:
+        return evaluate(facts, self._view, self._asked_at, voters, self.marks)
 
     def _read_view(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> View:
         if not may_ask:

@@ -1,4 +1,4 @@
-"""Defines the input of `judge.py` (`RoleFacts`) and its result (`Work`).
+"""Defines the input of `evaluation.py` (`RoleFacts`) and its result (`Work`).
 
 The result types are part of the public API. docs/reference/json.md describes their JSON form.
 """

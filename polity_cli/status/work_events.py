@@ -19,7 +19,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.run import pins, reasons
 from polity_cli.status.blocks import BlockedPeriod, blocks_in
-from polity_cli.status.judge_nodes import duration
+from polity_cli.status.node_problems import duration
 from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import LostQuorum, NodeReport, latest_kills

@@ -15,7 +15,7 @@ from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
-from polity_cli.status.judge import judge
+from polity_cli.status.evaluation import evaluate
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -97,4 +97,4 @@ class FakeBackend(Backend):
                 node: SeatFacts(node, tenure, log=session.tenures(mark_of(node)))
                 for node, tenure in drained_in(tenures).items()
             }
-        return judge(roles, view, time(), None, marks)
+        return evaluate(roles, view, time(), None, marks)

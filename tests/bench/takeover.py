@@ -39,7 +39,7 @@ def measure_take_overs(report, rounds, lease_s):
                 wait_until_steady(runs)
                 theirs.append(peer.outage_s(fault))
                 print(f"    {fault}: {ours[-1]:.2f} s, keepalived {theirs[-1]:.2f} s", file=sys.stderr)
-            runs.judge(instant_s=0)
+            runs.evaluate(instant_s=0)
             what, aim_s = f"{fault}: --lease {lease_s} is back", lease_s + _BEYOND_LEASE_S
             report.at_most(f"{what}, longest of {rounds}", max(ours), aim_s, "s", "no two ran at once")
             detail = (
@@ -94,7 +94,7 @@ def measure_packet_loss(report, seconds):
 
 def _restarts(runs, since_s):
     wait_until_steady(runs)
-    runs.judge(instant_s=0)
+    runs.evaluate(instant_s=0)
     restarts = sum(e.kind == "start" and e.role == ROLE and e.at > since_s for e in runs.events())
     if restarts:
         print(runs.evidence(), file=sys.stderr)

@@ -12,10 +12,10 @@ from polity_cli.cli.monitoring import status as command
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
 from polity_cli.run.slots.runs import SlotOutcome
+from polity_cli.status.evaluation import VoterHealth
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import VoterHealth
 from polity_cli.status.status import StatusView
-from tests.status.facts import NOW, YESTERDAY, crashes, ended, held, job, judge, service
+from tests.status.facts import NOW, YESTERDAY, crashes, ended, evaluate, held, job, service
 from tests.status.statuses import STATUS
 from tests.support.commands import answer_of, environment, polity
 
@@ -29,7 +29,7 @@ DEAD = [
 
 
 def view_of(roles, spare=1):
-    work = judge(roles, NOW, VoterHealth(3, spare, ""))
+    work = evaluate(roles, NOW, VoterHealth(3, spare, ""))
     nodes = [
         {"node": it["node"], "status": it["status"], "is_voter": True, "has_report": True, "version": "1"}
         for it in STATUS["electorate"]["voters"]

@@ -458,9 +458,9 @@ class Race:
         record = self.records[register.tenure.holder]
         if {e.voter for e in record.voters} <= by:
             self.chosen[electorate_codec.digest(electorate_codec.encode_record(record))] = record
-        self.judge()
+        self.evaluate()
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         taken: set[bytes] = set()
         for record in self.chosen.values():
             members = {e.voter for e in record.voters}
@@ -480,7 +480,7 @@ class Race:
             if all(f.phase is Phase.DONE for f in self.founders):
                 break
             self.step()
-            self.judge()
+            self.evaluate()
 
 
 OVERLAPS = {

@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.http.server import HttpResponse
 from polity_cli.http.web import file_routes
-from polity_cli.status.judge_nodes import VoterHealth, judge_voters
+from polity_cli.status.node_problems import VoterHealth, evaluate_voters
 from polity_cli.status.work import Level, Problem, ScheduledJob, Service, Work
 from tests.docs.json_reference import HTTP
 from tests.http.servers import blocking_route, serving
@@ -156,7 +156,7 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
 
 @pytest.mark.slow
 def test_the_page_says_once_that_the_next_failure_stops_all_work(show):
-    work = Work(list(judge_voters(VoterHealth(3, 0, "start n3")))).data()
+    work = Work(list(evaluate_voters(VoterHealth(3, 0, "start n3")))).data()
     browser = show(work=work, electorate=STATUS["electorate"] | {"may_fail": 0})
     assert texts(browser, "#detail") == ["n3 is not responding."]
     assert texts(browser, "#state")[0].count("all services and jobs stop") == 1

@@ -24,7 +24,7 @@ ONLY_COMMANDS = {
     "config/notify.py": "the configuration file has commands",
     "config/settings.py:namespace_option": "part of an operator's command",
     "maintenance/pin_cases.py": "the library cannot pin",
-    "status/judge_supervisors.py:_down_under_pin": "the option with which an operator has pinned",
+    "status/supervisor_problems.py:_down_under_pin": "the option with which an operator has pinned",
     "status/service_hints.py:for_crashes": "part of an operator's command",
     "run/reasons.py": "the reasons in a role's log are protocol",
     "run/reload.py": "a block reloads no settings",
@@ -34,9 +34,9 @@ ONLY_COMMANDS = {
         (
             f"status/{name}.py"
             for name in (
-                "judge_definitions",
-                "judge_holders",
-                "judge_jobs",
+                "definition_problems",
+                "holder_problems",
+                "job_problems",
                 "work",
             )
         ),

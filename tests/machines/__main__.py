@@ -16,7 +16,7 @@ from pathlib import Path
 from polity_cli.devcluster.children import Children
 from tests.hosts.machine import ROOT
 from tests.machines import catalogue, console, image, package
-from tests.machines.judges import Lookout
+from tests.machines.checkers import Lookout
 from tests.machines.runner import Runner
 from tests.machines.site import Site
 from tests.netns.namespace import ENV, obstacle

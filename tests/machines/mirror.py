@@ -13,7 +13,7 @@ from typing import Any
 from tests.hosts import recipe_pages
 from tests.hosts.package import run
 from tests.machines import events, image, nfs
-from tests.machines.judges import Lookout
+from tests.machines.checkers import Lookout
 from tests.machines.monitoring import Monitoring
 from tests.machines.site import Machine, Site, until
 from tests.machines.trial import PostgreSQL

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from tests.hosts import recipe_pages
 from tests.machines import events, image
-from tests.machines.judges import check_file_system
+from tests.machines.checkers import check_file_system
 from tests.machines.site import Machine
 from tests.machines.trial import Trial
 

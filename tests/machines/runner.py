@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.machines import catalogue, package
-from tests.machines.judges import Lookout
+from tests.machines.checkers import Lookout
 from tests.machines.site import Site
 from tests.machines.trial import Trial
 
@@ -34,7 +34,7 @@ class Runner:
                 self.trial = recipe(self.site, self.lookout, self.lease_s)
                 self.trial.set_up()
             print(f"{name:34}", end="", flush=True)
-            print("ok ", self.trial.judge(event), flush=True)
+            print("ok ", self.trial.evaluate(event), flush=True)
 
     def finish(self) -> None:
         if self.trial is not None:

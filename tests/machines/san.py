@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tests.hosts import recipe_pages
-from tests.machines.judges import check_file_system
+from tests.machines.checkers import check_file_system
 from tests.machines.site import Machine
 from tests.machines.target import PATHS, Target, TgtTarget, wwid
 from tests.machines.trial import PostgreSQL

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from tests.hosts import recipe_pages
+from tests.machines.checkers import Client, Lookout, check_file_system
 from tests.machines.guest import WEB_PORT
-from tests.machines.judges import Client, Lookout, check_file_system
 from tests.machines.site import WAIT_LIMIT_S, Machine, Site, until
 
 # The machines reach no registry, so they make the image that the recipe leaves to its reader.
@@ -57,7 +57,7 @@ class Trial:
     def adapted(self, line: str) -> str:
         return line
 
-    def judge(self, event: Callable[[Trial], None]) -> str:
+    def evaluate(self, event: Callable[[Trial], None]) -> str:
         """Causes the event, repairs the machines, and returns what was seen."""
         self.site.note(f"event: {event.__name__}")
         self.may_be_reset, self._seen = False, []

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from polity_cli.units.storage.mirror import rules
 from polity_cli.units.storage.mirror.rules import Current, MirrorLink, PeerCopy
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.mirror import pair as drbd
 from tests.mirror.pair import Pair
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.units.storage.mirror import rules
 from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 
 UP_TO_DATE, CONSISTENT, OUTDATED, INCONSISTENT, DISKLESS, UNKNOWN = DiskState
 

@@ -27,7 +27,7 @@ from polity_cli.units.storage import devices, mirror, registry
 from polity_cli.units.storage.mirror import configuration, handler, identity, resources
 from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import MirrorLink
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.mirror import pair as kernel
 from tests.mirror.disks import MIB, NamedDisk
 from tests.mirror.pair import Pair
@@ -192,7 +192,7 @@ class Mirrored(ServiceSimulation):
 
     @property
     def marked(self):
-        return self._judge_of_takeovers.newest(lock_of(" mirror r0")).holder or ""
+        return self._takeover_checker.newest(lock_of(" mirror r0")).holder or ""
 
     # The kernel
 
@@ -300,7 +300,7 @@ class Mirrored(ServiceSimulation):
         return ""
 
     def _is_drained(self, node):
-        return self._judge_of_takeovers.newest(mark_of(node)).holder == node
+        return self._takeover_checker.newest(mark_of(node)).holder == node
 
     def _can_confirm(self, node):
         machine = self._machines[node]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.mirror.simulation import FAILOVER_TO_A_NEW_DISK, DiskWork, Fault, draw_maintenance, play
 from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident, Kind

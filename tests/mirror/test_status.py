@@ -20,7 +20,7 @@ from polity_cli.view.view import View
 from polity_cli.wire.mirrors import has_only_copy
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.mirror.pair import CONSISTENT, DISKLESS, INCONSISTENT, UP_TO_DATE
-from tests.status.facts import NOW, held, judge, service
+from tests.status.facts import NOW, evaluate, held, service
 
 ALONE = ReplicaState(MirrorLink.CONNECTING, UP_TO_DATE, was_proven=True)
 WHOLE = ReplicaState(MirrorLink.CONNECTED, UP_TO_DATE, UP_TO_DATE)
@@ -36,7 +36,7 @@ def report(phase, replica, current, **options):
 
 
 def judged(facts, **works):
-    return judge(
+    return evaluate(
         [facts], NOW, reports={node: NodeReport(clock_at=NOW, work=(work,)) for node, work in works.items()}
     )
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple, Protocol
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 
 State = tuple[int, ...]
 """A set of bits, two numbers, and a number for each voter; see the `space.py` of each checker."""

@@ -16,7 +16,7 @@ from collections import Counter
 from pathlib import Path
 
 from polity_cli.errors import PolityError
-from tests.judges.runs import Verdict
+from tests.checkers.runs import Verdict
 from tests.netns.namespace import obstacle
 from tests.netns.recorded_cluster import RecordedCluster
 from tests.netns.runs_storm import runs_storm

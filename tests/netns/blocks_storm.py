@@ -1,6 +1,6 @@
 """Four programs on two of three nodes take turns in blocks (`block_worker.py`), while faults hit the holder.
 
-After each fault another block must work, and in the end each program. `judge` reads their steps.
+After each fault another block must work, and in the end each program. `evaluate` reads their steps.
 """
 
 import os
@@ -43,7 +43,7 @@ class Overlap(AssertionError):
     """Two blocks have worked at once."""
 
 
-def judge(steps):
+def evaluate(steps):
     """Raise Overlap, or return the number of blocks that have worked beside a successor as the manual allows.
 
     That is a block without `kill` which knows of its loss and has used up the time to stop.

@@ -79,7 +79,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     try:
         yield
         for field in item.stash.get(_FIELDS, []):
-            field.record.judge()
+            field.record.evaluate()
     finally:
         # Reports carry properties from the test processes to the main one.
         item.user_properties.extend((_SUMMARY, f.record.summary()) for f in item.stash.get(_FIELDS, []))

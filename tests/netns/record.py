@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import alive, signal_group
+from tests.checkers.cli_answers import operation
+from tests.checkers.electorates import Seen, check_electorates, seen
+from tests.checkers.history import check_roles
+from tests.checkers.operation import Operation, Undecided, Violation
 from tests.cluster.commands import Answer, in_json
-from tests.judges.cli_answers import operation
-from tests.judges.electorates import Seen, judge_electorates, seen
-from tests.judges.history import judge_roles
-from tests.judges.operation import Operation, Undecided, Violation
 from tests.netns.cluster import NetNode
 
 LIMIT_S = 45.0
@@ -187,7 +187,7 @@ class Record:
         with self._lock:
             return list(self._operations)
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         """Raises Violation or Undecided unless all answers can be true. The summary includes the result."""
         self.verdict = "REFUSED"
         with self._lock:
@@ -195,8 +195,8 @@ class Record:
         if wrong:
             raise wrong[0]
         try:
-            judge_roles(history)
-            judge_electorates(self.electorates)
+            check_roles(history)
+            check_electorates(self.electorates)
         except (Violation, Undecided) as error:
             error.add_note("\n".join(map(str, history)))
             raise

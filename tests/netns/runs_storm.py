@@ -23,9 +23,9 @@ from random import Random
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import boottime_s
+from tests.checkers.runs import Verdict
 from tests.cluster.beats import lives_by_beats
 from tests.cluster.commands import OK, ask, date_leases_before_boot, ledger_of
-from tests.judges.runs import Verdict
 from tests.netns.cluster import NetCluster, NetNode
 from tests.netns.slot_jobs import SlotJobs
 from tests.netns.supervised_runs import TEND, SupervisedRuns, config
@@ -347,7 +347,7 @@ def runs_storm(
 
             def is_enough() -> bool:
                 """On a busy machine few faults fit into the time, and they may all miss the holders."""
-                so_far = runs.judge(instant_s=INSTANT_S)
+                so_far = runs.evaluate(instant_s=INSTANT_S)
                 return so_far.handovers >= _LEAST_HANDOVERS and so_far.wrote >= _LEAST_WRITES
 
             count = injector.run(seconds, is_enough)
@@ -355,8 +355,8 @@ def runs_storm(
             cluster.heal()
             _wait_at_work(runs, boottime_s())
             wait_for(jobs.are_over, _WAIT_LIMIT_S, "all slots to be run")
-            verdict = runs.judge(instant_s=INSTANT_S)
-            slots = jobs.judge()
+            verdict = runs.evaluate(instant_s=INSTANT_S)
+            slots = jobs.evaluate()
             assert injector.beaten, "no fault has hit a holder that only beats had renewed"
         except BaseException:
             report(runs.evidence())

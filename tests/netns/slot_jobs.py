@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from polity_cli.system.clock import boottime_s
+from tests.checkers.operation import Violation
 from tests.cluster.commands import NO, OK
-from tests.judges.operation import Violation
 from tests.netns.supervised_runs import WORKER, SupervisedRun, SupervisedRuns
 
 _LASTS_S = "1.5"
@@ -46,7 +46,7 @@ class SlotJobs:
         self._runs.restart()
         return all(run.is_over for calls in self._calls.values() for run in calls.values())
 
-    def judge(self) -> str:
+    def evaluate(self) -> str:
         """How many slots were run. Raises Violation if one was lost, or was cut off without a word."""
         finished = {(event.role, event.slot) for event in self._runs.events() if event.kind == "end"}
         told = {(role, slot): good for role in self._periods_s for slot, good in self._told(role).items()}

@@ -135,7 +135,7 @@ def storm(field: RecordedCluster, *, seed: int, attacks: int, longest_s: float =
         elected = field.ask("n2", "elect", role)
         assert elected.code == OK, elected
         assert field.agree(role) == ("n2", elected.data["term"])
-    field.record.judge()
+    field.record.evaluate()
 
 
 def _job(

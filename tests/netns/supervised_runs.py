@@ -4,7 +4,7 @@
     runs.restart()                      starts runs that have ended; to be called regularly
     runs.kill("n1", "watchdog")         the watchdog of every run on that node
     runs.pause_machine("n1")            its runs, agent and Serf
-    runs.judge()                        what the commands recorded (`tests/judges/runs.py`)
+    runs.evaluate()                     what the commands recorded (`tests/checkers/runs.py`)
 
 The time limits match the tables in CONFIG: every command has ended when agents may recall its role. The
 command is paused first and resumed first, which is the worst order.
@@ -25,7 +25,7 @@ from subprocess import Popen
 from polity_cli.devcluster.children import alive
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import children
-from tests.judges.runs import Event, Pause, Verdict, judge_runs, read_events
+from tests.checkers.runs import Event, Pause, Verdict, check_runs, read_events
 from tests.netns.cluster import NetCluster, NetNode
 
 PARTS = ("runner", "watchdog", "command")
@@ -210,12 +210,12 @@ class SupervisedRuns:
             _signal(pid, signal.SIGKILL)
         self.cluster[name].kill()
 
-    def judge(self, *, instant_s: float) -> Verdict:
+    def evaluate(self, *, instant_s: float) -> Verdict:
         """Raises Violation if the records break a rule, and AssertionError if a run ended with a bug."""
         for run in self._runs:
             bugs = {code: count for code, count in run.codes.items() if code in BUGS}
             assert not bugs, f"{run.node.name} {run.role}: {bugs}\n{run.said}"
-        return judge_runs(self.events(), self.pauses, instant_s=instant_s)
+        return check_runs(self.events(), self.pauses, instant_s=instant_s)
 
     @property
     def codes(self) -> Counter[int]:

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.netns.blocks_storm import FAULTS, Overlap, Step, blocks_storm, judge
+from tests.netns.blocks_storm import FAULTS, Overlap, Step, blocks_storm, evaluate
 
 
 @pytest.mark.slow
@@ -13,7 +13,7 @@ def test_no_two_blocks_work_at_once_during_faults(networks, tmp_path):
         for fault in random.Random(1).sample(FAULTS, len(FAULTS)):
             storm.inject(fault)
         storm.wait_for_all()
-    assert judge(storm.steps()) <= 2, "only the paused block and the one that ignores its loss may overrun"
+    assert evaluate(storm.steps()) <= 2, "only the paused block and the one that ignores its loss may overrun"
 
 
 @pytest.mark.slow
@@ -21,13 +21,13 @@ def test_the_judge_finds_a_successor_that_does_not_wait(networks, tmp_path):
     with blocks_storm(tmp_path, "--bug", "no wait for the earlier block", "--lease", "30") as storm:
         storm.transfer_unnoticed()
     with pytest.raises(Overlap, match="comes after"):
-        judge(storm.steps())
+        evaluate(storm.steps())
 
 
 def test_the_judge_excuses_only_a_block_without_kill_that_has_had_its_time_to_stop():
     first, successor = Step(10, 1, "a", 1, 0, 1, 0), Step(12, 3, "b", 2, 0, 1, 0)
     late = first._replace(at_s=13, is_valid=0)
-    assert (judge([first, successor]), judge([first, successor, late])) == (0, 1)
+    assert (evaluate([first, successor]), evaluate([first, successor, late])) == (0, 1)
     for steps in (
         [successor, late._replace(is_valid=1)],
         [successor, late._replace(kills=1)],
@@ -35,4 +35,4 @@ def test_the_judge_excuses_only_a_block_without_kill_that_has_had_its_time_to_st
         [successor._replace(term=1)],
     ):
         with pytest.raises(Overlap):
-            judge([first, *steps])
+            evaluate([first, *steps])

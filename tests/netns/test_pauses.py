@@ -12,9 +12,9 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import boottime_s
+from tests.checkers.runs import Event
 from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, ask
-from tests.judges.runs import Event
 from tests.netns.cluster import NetCluster
 from tests.netns.supervised_runs import SupervisedRuns, config
 
@@ -84,5 +84,5 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
         assert beats("agent", "n6")[-1].at > woken_s
         # The command ran until the test resumed its watchdog, but could not write to the guarded resource.
         asleep = [pause.ended for pause in runs.pauses]
-        verdict = runs.judge(instant_s=woken_s + BUSY_S - min(asleep))
+        verdict = runs.evaluate(instant_s=woken_s + BUSY_S - min(asleep))
         assert (verdict.excused, verdict.refused >= 1) == (1, True), verdict

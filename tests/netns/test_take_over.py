@@ -11,5 +11,5 @@ def test_a_service_moves_after_a_partition_and_a_power_cut_and_never_runs_twice(
     with service(tmp_path) as runs:
         outage_s(runs, PARTITION)
         outage_s(runs, POWER_CUT)
-        assert runs.judge(instant_s=0).handovers >= 2
+        assert runs.evaluate(instant_s=0).handovers >= 2
         assert runs.codes[LOST], "the run on the isolated host ended its command"

@@ -2,7 +2,7 @@
 
 It ignores TERM and appends a line to the shared file HISTORY forty times a second, for SECONDS or for ever.
 Twice a second it writes to the resource that the role protects, under `polity guard` with the state file
-STATE, unless that is empty, and records the result. `tests/judges/runs.py` judges the file.
+STATE, unless that is empty, and records the result. `tests/checkers/runs.py` judges the file.
 
 It imports only the standard library because it is started often.
 """

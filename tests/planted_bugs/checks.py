@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import ClassVar, NamedTuple
 
 from polity_cli.units.storage.mirror.rules import Current
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.mirror import model as mirror_model
 from tests.mirror import simulation as mirror_simulation
 from tests.model.ids import Order

@@ -26,7 +26,7 @@ from polity_cli.voter import handler
 from polity_cli.voter import ledger as ledger_module
 from polity_cli.voter.ledger import Ledger, Transaction
 from polity_cli.wire import codec
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Directed, RandomSchedules
 from tests.planted_bugs.registry import bug
 from tests.simulation import random_schedule

@@ -4,7 +4,7 @@ import os
 from math import inf
 
 from polity_cli.units import job_lock
-from polity_cli.units.members import disk_jobs, judge, removal, starts
+from polity_cli.units.members import disk_jobs, removal, starts, unit_verdicts
 from polity_cli.units.members.group import Group
 from polity_cli.units.members.kinds import service
 from polity_cli.units.members.login_sessions import LeftoverWorkers
@@ -196,4 +196,4 @@ def a_restart_leaves_the_workers_in_login_sessions(patch):
 
 @bug(StopRuns(stops.draw_bound_unit(0), "K6"))
 def a_bound_unit_that_fails_to_stop_has_crashed(patch):
-    patch.setattr(judge, "was_stopped_on_request", lambda _: False)
+    patch.setattr(unit_verdicts, "was_stopped_on_request", lambda _: False)

@@ -68,11 +68,11 @@ def a_classic_quorum_of_votes_elects_another(patch: Patch) -> None:
 def a_no_that_names_the_candidate_is_a_loss(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
         return Verdict.LOST if c.phase is OperationPhase.STAND and verdict is Verdict.WON else verdict
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)
 
 
 @bug(
@@ -199,11 +199,11 @@ def an_overtaken_candidate_goes_on(patch: Patch) -> None:
 def a_recall_takes_any_later_holder_for_its_success(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         is_next = c.pending is not None and current.holder and current.term == c.pending[0] + 1
         return Verdict.RECALLED if is_next and c.order.purpose is Purpose.RECALL else shipped(c, current)
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)
 
 
 @bug(ModelCheck(UNDONE, "S3"), Directed(scenarios.h6_an_election_takes_effect_once))
@@ -221,12 +221,12 @@ def an_ended_term_is_anothers_whatever_its_claim_is(patch: Patch) -> None:
 def the_lowest_pending_term_is_ones_own_whatever_its_claim_is(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         is_own = c.pending is not None and current.term == c.pending[0]
         taken = current._replace(claim=c.order.claim, holder=current.holder and c.order.node)
         return shipped(c, taken if is_own else current)
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)
 
 
 @bug(ModelCheck(OUTLIVED, "S3", assume=NOT_READS), Directed(scenarios.h3_a_no_from_above_proves_nothing))

@@ -8,7 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.failover import election
 from polity_cli.reports.store import ReportStore
 from polity_cli.wire.report import NodeReport
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug
 from tests.simulation import take_over

@@ -72,12 +72,12 @@ def only_the_newest_slot_counts_as_taken(patch: Patch) -> None:
 def a_transfer_ignores_its_guards(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
         is_transfer = c.order.purpose is Purpose.TRANSFER
         return None if is_transfer and verdict is Verdict.GUARD else verdict
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)
 
 
 @bug(ModelCheck(TRANSFER, "S2"), RandomSchedules("3"))
@@ -112,20 +112,20 @@ def a_transfer_forgets_the_slot(patch: Patch) -> None:
 def a_slot_is_used_in_whatever_tenure_there_is(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
         return None if c.order.purpose is Purpose.USE and verdict is Verdict.GUARD else verdict
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)
 
 
 @bug(ModelCheck(USE_AND_RECALL, "S3"))
 def a_slot_counts_as_used_when_the_role_is_still_held(patch: Patch) -> None:
     shipped = verdicts.verdict
 
-    def judge(c: Proposer, current: Tenure) -> Verdict | None:
+    def evaluate(c: Proposer, current: Tenure) -> Verdict | None:
         verdict = shipped(c, current)
         has_recovered = c.order.purpose is Purpose.USE and c.phase is OperationPhase.PREPARE
         return Verdict.USED if has_recovered and verdict is None else verdict
 
-    patch.setattr(verdicts, "verdict", judge)
+    patch.setattr(verdicts, "verdict", evaluate)

@@ -14,7 +14,7 @@ from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import decode, encode
 from polity_cli.wire.report import MOST_WORK, NodeReport, Origin, Phase, WorkReport
-from tests.status.facts import NOW, held, job, judge, service
+from tests.status.facts import NOW, evaluate, held, job, service
 
 _WORDS = [
     *Phase,
@@ -61,7 +61,7 @@ REPORT = maps(NodeReport, work=st.lists(WORK | st.none(), max_size=3))
 @given(st.dictionaries(st.sampled_from(["db1", "db2", "db3"]), REPORT, min_size=1))
 def test_any_reports_are_judged_and_shown_as_text(answers):
     found = {node: NodeReport.of(decode(encode(answer))) for node, answer in answers.items()}
-    work = judge([service(held("db1")), job()], reports.cluster_time(found, found), reports=found)
+    work = evaluate([service(held("db1")), job()], reports.cluster_time(found, found), reports=found)
     json.dumps(work.data(), allow_nan=False)
     assert work.services[0].holders == ["db1"], "no report decides who holds a role"
     text = "".join(screen(StatusView({"electorate": None}, b"", work), shows_all=True))

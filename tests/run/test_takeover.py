@@ -153,7 +153,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
             raise Died
 
     def look():
-        return watch.judge(n1, "job", tenure, Deadline(5))
+        return watch.evaluate(n1, "job", tenure, Deadline(5))
 
     n2_holds(cluster, slot="7", lease_s=51)
     n1, watch, handed_on = cluster.session("n1"), takeover.HolderWatch(1, NIGHTLY.bounds), []
@@ -349,7 +349,7 @@ def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path
     def look():
         for session in map(cluster.session, ("n3", "n4")):
             survey = StatusSurvey(is_once=True)
-            (service,) = survey.judge(survey.update(session, session.holders(), may_ask=True)).services
+            (service,) = survey.evaluate(survey.update(session, session.holders(), may_ask=True)).services
             seen.append((service.standbys, service.unfit))
 
     cluster.at(15.0, look)

@@ -1,7 +1,7 @@
 """An observer of the simulated network that checks every step of a schedule, and writes its transcript.
 
 After each message it shows the ledgers that may have changed to the monitors (`monitors.py`). In the end it
-judges what the operations answered (`tests/judges/`).
+judges what the operations answered (`tests/checkers/`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, Pu
 from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationPhase
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
-from tests.judges.answers import judge_answer
-from tests.judges.history import Entry, judge
-from tests.judges.operation import Violation
+from tests.checkers.answers import check_answer
+from tests.checkers.history import Entry, evaluate
+from tests.checkers.operation import Violation
 from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
 from tests.simulator.electorates import REPLACED, Voters, name_of, node_of, voter_id
 from tests.simulator.faults import Caller, Parcel, Route
@@ -161,14 +161,14 @@ class Checker(Observer):
             if op.order.role == role
         ]
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         """Raise Violation unless all answers so far are true, for each role."""
         for role in self.role_names():
-            judge(self.history(role), self.monitor(role).chosen, self.monitor(role).voted)
+            evaluate(self.history(role), self.monitor(role).chosen, self.monitor(role).voted)
         stored = {role: {tenure for _, tenure in self.monitor(role).voted} for role in self.role_names()}
         for each in self.operations:
             if each.outcome is not None:
-                judge_answer(each.name, each.outcome, each.state.electorate, stored[each.order.role])
+                check_answer(each.name, each.outcome, each.state.electorate, stored[each.order.role])
         for op in self.changes:
             verdict = None if op.outcome is None else op.outcome.verdict
             denies = verdict in (

@@ -36,7 +36,7 @@ def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
     script.talk(second, range(4))
     script.talk(script.begin(Purpose.ELECT, 0), (0, 1, 2))
     script.talk(script.begin(Purpose.ELECT, 3), (1, 2, 3))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("3-others")
@@ -59,7 +59,7 @@ def a_late_announcement_reaches_a_voter_that_has_listed(script: Script) -> None:
         script.talk(script.begin(purpose, 2), (0, 2, 3, 5))
     script.talk(change, range(6))
     script.talk(script.elect(4), (3, 4, 5))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("3-others")
@@ -75,7 +75,7 @@ def an_election_in_doubt_is_above_the_horizon(script: Script) -> None:
     script.talk(change, range(6))
     script.talk(script.query(5), (4, 5))
     script.talk(script.query(3), (3, 4))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("5-3")
@@ -98,7 +98,7 @@ def a_list_meets_a_horizon_that_is_not_entered_yet(script: Script) -> None:
     script.talk(change, (1, 2, 4), until=lambda: change.state.phase is Phase.ENTER)
     script.talk(script.begin(Purpose.QUERY, 1, role="a"), (1, 2, 4))
     script.list_roles(0, 2, 4)
-    script.judge()
+    script.evaluate()
 
 
 def a_rival_leaves_a_horizon(
@@ -140,7 +140,7 @@ def _n3_and_n5_are_elected(script: Script) -> None:
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.ELECT):
         script.talk(script.begin(purpose, 3), (3, 4))
     script.talk(script.elect(5), (4, 5))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("3-others")
@@ -179,7 +179,7 @@ def a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own(script: Scr
     script.lose(change)
     script.talk(change, (0, 2, 4))
     script.talk(script.elect(4), (2, 4))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("5-3-7")

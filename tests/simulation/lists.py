@@ -9,7 +9,7 @@ from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.checker import Checker
 
 WAIT_LIMIT_S = 1.5

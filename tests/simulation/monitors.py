@@ -8,7 +8,7 @@ A vote counts in the epoch of the electorate that its voter has entered, and in 
 newest vote of that voter. A tenure is chosen once, in one epoch, every roll of voters has a quorum of votes
 for it at one ballot; at a fast ballot a fast quorum, and only where there is a single roll.
 
-S3, that outcomes are linearizable, is judged on the whole history of a role (`tests/judges/`).
+S3, that outcomes are linearizable, is judged on the whole history of a role (`tests/checkers/`).
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.wire import electorate_codec
-from tests.judges.invariants import check_parity, check_register, conflict, is_use, without_fast_vote
-from tests.judges.operation import Violation
+from tests.checkers.invariants import check_parity, check_register, conflict, is_use, without_fast_vote
+from tests.checkers.operation import Violation
 from tests.simulator.electorates import Voters, founding_record, name_of
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus import reconfiguration_state
 from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.plan import PlannedChange, PlannedOperation, QuietPhase
 from tests.simulator.electorates import ROLE, enter, founding_record
 

@@ -15,7 +15,7 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, forgetting_claim
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation import lists, quiet_phase
 from tests.simulation.checker import Checker
 from tests.simulation.plan import (
@@ -134,7 +134,7 @@ class RandomSchedule:
         self.events = hits(plan.faults) + self.checker.events
         if plan.quiet is not None:
             quiet_phase.run(self, plan.quiet)
-        self.checker.judge()
+        self.checker.evaluate()
 
     def record_known_to(self, home: int) -> Electorate:
         """The electorate that a node's voter has entered; a node without a voter has learnt the first one."""

@@ -17,7 +17,7 @@ from polity_cli.consensus.operation import OperationPhase, Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Change
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation import earlier_version
 from tests.simulation.scripted import Script
 from tests.simulator.electorates import ROLE, WANDERING, entered_record
@@ -89,7 +89,7 @@ class RandomScript(Script):
         for purpose in (Purpose.ELECT, Purpose.QUERY, Purpose.ELECT):
             self._away = self._chance.choice(self._nodes)
             self._operate(purpose)
-        self.judge()
+        self.evaluate()
 
     def _trouble(self) -> None:
         while self._chance.random() > self._calm:

@@ -26,7 +26,7 @@ def a_promise_is_all_that_is_left_of_a_recall(script: Script) -> None:
     script.talk(first, (2, 3, 4))
     second = script.begin(Purpose.ELECT, 0)
     script.talk(second, (0, 1, 2, 3))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("3-others")
@@ -43,7 +43,7 @@ def an_election_between_the_lists_and_the_joint_epoch(script: Script) -> None:
     script.talk(change, (1, 2, 3, 4, 5))
     new = script.begin(Purpose.ELECT, 4)
     script.talk(new, (3, 4, 5))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("3-others")
@@ -59,7 +59,7 @@ def roles_meet_the_old_voters_only(script: Script) -> None:
     script.talk(change, everybody)
     new = script.begin(Purpose.ELECT, 4)
     script.talk(new, (3, 4, 5))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("1-3")
@@ -82,7 +82,7 @@ def new_voters_alone_accept_in_a_joint_epoch(script: Script) -> None:
     script.talk(change, (0, 1, 2))
     script.talk(first, (1, 2))
     script.talk(second, (0, 2))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("7-4")
@@ -102,7 +102,7 @@ def those_that_list_nothing_are_a_fast_quorum_later(script: Script) -> None:
     script.talk(change, everybody)
     script.talk(first, (4, 5, 6))
     script.talk(second, (3, 4, 5))
-    script.judge()
+    script.evaluate()
 
 
 @scenario("5-3")
@@ -115,7 +115,7 @@ def a_coordinator_meets_two_accepted_records(script: Script) -> None:
     script.talk(second, (2, 3, 4), until=lambda: second.state.phase is Phase.ENTER)
     third = script.change(1, target=2)
     script.talk(third, (0, 1, 2), until=lambda: third.state.phase is Phase.ENTER)
-    script.judge()
+    script.evaluate()
 
 
 def an_election_goes_on_while_the_electorate_changes(script: Script, steps: int) -> bool:
@@ -134,5 +134,5 @@ def an_election_goes_on_while_the_electorate_changes(script: Script, steps: int)
     script.talk(change, everybody)
     for home, voters in ((4, (3, 4)), (5, (4, 5))):
         script.talk(script.begin(Purpose.ELECT, home), voters)
-    script.judge()
+    script.evaluate()
     return was_active

@@ -49,7 +49,7 @@ def five_at_once(script: Script) -> None:
             script.reach(everyone[(voter + turn) % 5], voter)
     for e in reversed(everyone):
         script.finish(e, 0, 1, 2, 3, 4)
-    script.judge()
+    script.evaluate()
     verdicts = [e.outcome.verdict for e in everyone if e.outcome is not None]
     assert verdicts.count(Verdict.WON) == 1
     assert verdicts.count(Verdict.LOST) == 4
@@ -345,7 +345,7 @@ def a_classic_acceptance_is_no_vote(script: Script) -> None:
     script.wake(rival)
     script.reach(rival, 2, 3, back=False)
     script.reach(e, 2, 3)
-    script.judge()
+    script.evaluate()
     script.expect(script.finish(e, 0, 1, 2, 3), Verdict.WON, 1)
 
 

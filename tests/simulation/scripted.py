@@ -27,7 +27,7 @@ from polity_cli.consensus.operation import OperationPhase, Order, Purpose, Retry
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN
 from polity_cli.voter import handler
 from polity_cli.wire import codec
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation import lists
 from tests.simulation.checker import Checker, describe
 from tests.simulation.random_schedule import Ledgers, MemoryLedgers
@@ -289,13 +289,13 @@ class Script:
         ledgers = [self.net.ledger(f"n{voter}") for voter in range(self._node_count)]
         return [horizon.accepted(ledger.register(ELECTORATE)) for ledger in ledgers]
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         """Raise Violation unless all answers so far are true."""
-        self.checker.judge()
+        self.checker.evaluate()
 
     def expect(self, op: SimOperation, verdict: Verdict, term: int | None = None) -> None:
         """All answers so far are true, and this operation ended with this verdict."""
-        self.judge()
+        self.evaluate()
         assert op.outcome is not None, f"{op.name} has no outcome"
         assert op.outcome.verdict is verdict, describe(op.outcome)
         if term is not None:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import NamedTuple
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.plan import Plan, PlannedChange, PlannedEvent, PlannedOperation
 from tests.simulation.random_schedule import Ledgers, RandomSchedule
 from tests.simulator.faults import Caller, Fault, Parcel, Route, Way

@@ -28,7 +28,7 @@ from polity_cli.reports import store
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire.report import REPORT
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulator.cluster import unreliable
 from tests.simulator.electorates import MAJORITY

@@ -9,7 +9,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.wire import electorate_codec
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
 from tests.simulator.electorates import FIVE, THREE, founding_record, majority_of
 

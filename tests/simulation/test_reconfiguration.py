@@ -173,7 +173,7 @@ def _vote_unseen(script, stand, lists, joint):
     script.talk(first, stand)
     third = script.begin(Purpose.ELECT, lists[-1], floor=19, hint=False)
     script.talk(third, (lists[-1], *stand[:2]))
-    script.judge()
+    script.evaluate()
     outcomes = [op.outcome for op in (first, second, third)]
     assert [o.verdict for o in outcomes if o is not None].count(Verdict.WON) == 1
 

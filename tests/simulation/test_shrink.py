@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.random_schedule import RandomSchedule, run_schedule
 from tests.simulation.shrink import Recorder, Replay, shorten

@@ -151,21 +151,21 @@ def test_the_first_failure_is_reported_with_the_command_that_replays_it(monkeypa
 
 @pytest.mark.parametrize("error", [RuntimeError("the judge fails"), RecursionError()], ids=str)
 def test_an_exception_in_the_judge_is_a_failure(error, monkeypatch):
-    def judge(*_: object) -> None:
+    def evaluate(*_: object) -> None:
         raise error
 
-    monkeypatch.setattr("tests.simulation.checker.judge", judge)
+    monkeypatch.setattr("tests.simulation.checker.evaluate", evaluate)
     _, failure = campaign.run(range(3))
     assert failure is not None
     assert type(error).__name__ in failure.error
 
 
 def test_a_judge_that_does_not_end_is_a_failure(monkeypatch):
-    def judge(*_: object) -> None:
+    def evaluate(*_: object) -> None:
         while True:
             pass
 
-    monkeypatch.setattr("tests.simulation.checker.judge", judge)
+    monkeypatch.setattr("tests.simulation.checker.evaluate", evaluate)
     monkeypatch.setattr(campaign, "LIMIT_S", 0.2)
     _, failure = campaign.run(range(3))
     assert failure is not None

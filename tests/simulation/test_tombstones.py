@@ -177,7 +177,7 @@ def test_a_change_ends_although_a_needed_new_voter_has_a_bare_promise(raises):
     for _ in range(3):
         script.talk(sync, ALIVE)
     assert sync.is_active is raises
-    script.judge()
+    script.evaluate()
 
 
 @pytest.mark.parametrize("message_bytes", [codec.QUERY_BYTES, 0], ids=["in batches", "role by role"])

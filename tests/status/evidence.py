@@ -1,7 +1,7 @@
 """Builds nodes' reports about a service, and judges them."""
 
 from polity_cli.wire.report import NodeReport, WorkReport
-from tests.status.facts import NOW, judge
+from tests.status.facts import NOW, evaluate
 
 DAY = 86_400
 MANAGED_SERVICE = WorkReport(
@@ -16,7 +16,7 @@ def node(*work, **facts):
 
 
 def judged(facts, *nodes, **more):
-    return judge(facts, NOW, reports={f"db{n}": it for n, it in enumerate(nodes, 1) if it}, **more)
+    return evaluate(facts, NOW, reports={f"db{n}": it for n, it in enumerate(nodes, 1) if it}, **more)
 
 
 def kinds(work):

@@ -8,7 +8,7 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
-from polity_cli.status import judge as shipped
+from polity_cli.status import evaluation as shipped
 from polity_cli.status.work import RoleFacts, SeatFacts
 from polity_cli.view.view import StandbyNote, View
 
@@ -61,7 +61,7 @@ def job(fate=SlotOutcome.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTL
     return RoleFacts(role, use, [SeatFacts(role, tenure, runs=[run], **fields)], [])
 
 
-def judge(roles, now_s, voters=None, marks=None, reports=None, silent=()):
+def evaluate(roles, now_s, voters=None, marks=None, reports=None, silent=()):
     """Judge these facts, together with the view that a survey would have read for them."""
     reports = reports or {}
     registers, queues, notes = {}, {}, {}
@@ -84,4 +84,4 @@ def judge(roles, now_s, voters=None, marks=None, reports=None, silent=()):
         drained.update(facts.drained)
     registers |= {mark_of(node): Tenure(1, node, b"claim") for node in drained}
     view = View(registers, dict.fromkeys(nodes, "alive"), reports, queues, notes, silent)
-    return shipped.judge(roles, view, now_s, voters, marks)
+    return shipped.evaluate(roles, view, now_s, voters, marks)

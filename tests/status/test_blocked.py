@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.status.facts import NOW, held, judge, service
+from tests.status.facts import NOW, evaluate, held, service
 
 NOTE = {"db1": "/srv is still mounted"}
 
@@ -18,11 +18,11 @@ NOTE = {"db1": "/srv is still mounted"}
     ],
 )
 def test_it_is_an_error_that_names_the_node(facts, state, errors):
-    work = judge([facts], NOW)
+    work = evaluate([facts], NOW)
     assert (work.services[0].state, [problem.kind for problem in work.problems]) == (state, errors)
     assert all(it.level == "error" and "db1" in it.text and "--yes" not in it.hint for it in work.problems)
 
 
 def test_the_hint_covers_a_node_that_has_removed_the_service_without_a_quorum():
-    (problem,) = judge([service(held("db2", 11), left_on="db1")], NOW).problems
+    (problem,) = evaluate([service(held("db2", 11), left_on="db1")], NOW).problems
     assert "or the service was removed from it, run `polity service unblock" in problem.hint

@@ -5,8 +5,8 @@ import pytest
 from polity_cli.config.notify import NotifySettings
 from polity_cli.notify.journal import Incident
 from polity_cli.notify.message import compose_versions
-from polity_cli.status.judge import judge
-from polity_cli.status.judge_nodes import VoterHealth
+from polity_cli.status.evaluation import evaluate
+from polity_cli.status.node_problems import VoterHealth
 from polity_cli.status.work import Level, Problem, Service, Work
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
@@ -26,7 +26,7 @@ from tests.status.facts import NOW
 )
 def test_which_nodes_count_as_down(members, silent_voters, reporting, ending):
     view = View(members=members, reports=dict.fromkeys(reporting, NodeReport(clock_at=NOW)))
-    work = judge([], view, NOW, VoterHealth(7, 1, "", silent=silent_voters))
+    work = evaluate([], view, NOW, VoterHealth(7, 1, "", silent=silent_voters))
     assert work.data()["headline"] == "No service or job is known" + ending
     assert work.level is None
 

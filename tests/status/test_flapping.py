@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.run import reasons
-from tests.status.facts import NOW, held, judge, service, vacated
+from tests.status.facts import NOW, evaluate, held, service, vacated
 
 SILENCE = "no quorum has confirmed it for 5 s"
 
@@ -28,7 +28,7 @@ def losses(nodes, reason="", ago_s=100, each_s=200):
     ],
 )
 def test_three_losses_are_a_warning(steps, cause):
-    (problem,) = judge([service(*steps)], NOW).problems
+    (problem,) = evaluate([service(*steps)], NOW).problems
     assert (problem.level, problem.kind) == ("warning", "flapping")
     assert cause in problem.hint
 
@@ -45,7 +45,7 @@ def test_three_losses_are_a_warning(steps, cause):
     ],
 )
 def test_rare_old_and_planned_stops_are_no_problem(steps):
-    assert judge([service(*steps)], NOW).problems == []
+    assert evaluate([service(*steps)], NOW).problems == []
 
 
 @pytest.mark.parametrize("cause", reasons.Cause)

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.run.slots.runs import SlotOutcome
 from tests.status.evidence import ADDED, MANAGED_SERVICE, UP, judged, kinds, node
-from tests.status.facts import NOW, TODAY, YESTERDAY, ended, job, judge, seat
+from tests.status.facts import NOW, TODAY, YESTERDAY, ended, evaluate, job, seat
 
 WITH = ADDED._replace(with_service="web")
 LONG_UP = UP._replace(phase_s=9000)
@@ -100,6 +100,6 @@ def test_a_job_in_an_unknown_zone_is_judged_by_the_times_of_its_nodes(last, slot
 )
 def test_a_recorded_schedule_that_this_node_cannot_follow_is_not_green(odd, cause):
     facts = job(slot=YESTERDAY)
-    work = judge([facts._replace(use=facts.use._replace(**odd))], NOW)
+    work = evaluate([facts._replace(use=facts.use._replace(**odd))], NOW)
     assert (work.jobs[0].state, kinds(work)) == ("unknown", ["unknown_schedule"])
     assert cause in said(work)

@@ -6,7 +6,7 @@ from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.tenure import PAUSED, Tenure, check_role
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun, with_pauses
 from polity_cli.status.work import RoleFacts
-from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, held, job, judge, seat, service, vacated
+from tests.status.facts import NOW, SLOT_AT, TODAY, YESTERDAY, evaluate, held, job, seat, service, vacated
 
 SLOT_AGO_S, HOUR_S = NOW - SLOT_AT, 3600
 
@@ -21,7 +21,7 @@ def problems(work):
 
 def test_a_pause_and_a_drain_show_with_their_reasons_and_are_no_problem():
     marks = {"db1": seat(("db1", 60, "new kernel", None))}
-    work = judge([service(held("db1"), paused(60)), service(held("db2"), role="mail")], NOW, marks=marks)
+    work = evaluate([service(held("db1"), paused(60)), service(held("db2"), role="mail")], NOW, marks=marks)
     assert work.headline == "All other work is being done: 1 service; web is paused; db1 is drained"
     assert (work.services[0].state, work.services[0].holders, work.problems) == ("paused", [], [])
     assert [it[:2] for it in (*work.drained, *work.paused)] == [("db1", "new kernel"), ("web", "migration")]
@@ -29,7 +29,7 @@ def test_a_pause_and_a_drain_show_with_their_reasons_and_are_no_problem():
 
 @pytest.mark.parametrize(("ago_s", "is_forgotten"), [(4 * HOUR_S - 1, False), (4 * HOUR_S, True)])
 def test_a_forgotten_drain_or_pause_becomes_a_warning(ago_s, is_forgotten):
-    work = judge([service(paused(ago_s))], NOW, marks={"db1": seat(("db1", ago_s, "", None))})
+    work = evaluate([service(paused(ago_s))], NOW, marks={"db1": seat(("db1", ago_s, "", None))})
     assert (
         problems(work) == [("warning", "long_drain", None), ("warning", "long_pause", "web")] * is_forgotten
     )
@@ -37,12 +37,12 @@ def test_a_forgotten_drain_or_pause_becomes_a_warning(ago_s, is_forgotten):
 
 def test_paused_seats_without_a_record_are_one_pause():
     roles = [RoleFacts(name, None, [seat(paused(5), name=name)]) for name in ("pool", "pool#2", "other#2")]
-    work = judge(roles, NOW)
+    work = evaluate(roles, NOW)
     assert ([it.name for it in work.paused], work.held, work.vacant) == (["pool", "other#2"], [], [])
 
 
 def test_a_drained_standby_is_no_standby():
-    work = judge([service(held("db2"), waiting=[])._replace(drained=["db1"])], NOW)
+    work = evaluate([service(held("db2"), waiting=[])._replace(drained=["db1"])], NOW)
     assert problems(work) == [("warning", "no_standby", "web")]
     assert "db1" in work.problems[0].hint
 
@@ -53,7 +53,7 @@ def test_a_drained_standby_is_no_standby():
 )
 def test_a_slot_in_a_pause_is_not_missed(begin_s, end_s, is_covered):
     log = seat(paused(SLOT_AGO_S - begin_s), vacated("resumed", SLOT_AGO_S - end_s)).log
-    assert problems(judge([job(slot=YESTERDAY, log=log)], NOW)) == [("error", "missed", "backup")] * (
+    assert problems(evaluate([job(slot=YESTERDAY, log=log)], NOW)) == [("error", "missed", "backup")] * (
         not is_covered
     )
     (run,) = with_pauses([SlotRun(TODAY, SlotOutcome.MISSED)], log)
@@ -74,5 +74,5 @@ def test_each_node_has_a_mark_that_lists_leave_out(node):
 def test_a_pause_hides_no_failure_but_its_own(fate, kinds):
     facts = job(fate, 1, reason="migration")
     pause = seat(paused(5), name="backup")._replace(runs=facts.seats[0].runs)
-    work = judge([facts._replace(seats=[pause])], NOW)
+    work = evaluate([facts._replace(seats=[pause])], NOW)
     assert (work.jobs[0].state, [it.kind for it in work.problems]) == ("paused", kinds)

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from polity_cli.units.guards import data_disks
-from polity_cli.units.guards.data_disks import DataDisk, DiskUsage, judge_usage
+from polity_cli.units.guards.data_disks import DataDisk, DiskUsage, evaluate_usage
 from polity_cli.units.members import mount_table
 
 
@@ -55,7 +55,7 @@ def test_a_standby_does_not_check_the_file_system_below_the_mount_point(disk):
     ],
 )
 def test_space_and_inodes(free_mib, size_mib, free_inodes, inodes, effect):
-    problem = judge_usage("/data", DiskUsage(1 << 20, free_mib, size_mib, free_inodes, inodes))
+    problem = evaluate_usage("/data", DiskUsage(1 << 20, free_mib, size_mib, free_inodes, inodes))
     assert (problem and problem.effect) == effect
 
 

@@ -10,7 +10,7 @@ from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.status.judge_nodes import grouped
+from polity_cli.status.node_problems import grouped
 from polity_cli.status.status import StatusView
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
 from polity_cli.system.manual import manual_page

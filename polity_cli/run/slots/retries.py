@@ -54,10 +54,10 @@ from polity_cli.run.slots.runs import (
     SlotPaused,
     SlotRun,
     age_s,
-    judged_by_lease,
     read_log,
     refusal,
     slot_runs,
+    with_lease_expiry,
 )
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline, backoff_s
@@ -330,7 +330,7 @@ class Attempts:
         if not self._job.takes_over:
             return
         runs = list(self.progress.runs)
-        is_lease_over = judged_by_lease(session, self._role, tenure, runs, deadline=deadline) != runs
+        is_lease_over = with_lease_expiry(session, self._role, tenure, runs, deadline=deadline) != runs
         if is_lease_over:
             self._recall(session, tenure, runs[0].attempt)
             self._look(session)

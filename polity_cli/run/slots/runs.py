@@ -179,7 +179,7 @@ def read_runs(
         return []
     runs = slot_runs(read_log(session, name, current, count, deadline=deadline, counts=counts), current)
     runs = [run.settled_by(current) for run in runs]
-    return judged_by_lease(session, name, current, runs, deadline=deadline)
+    return with_lease_expiry(session, name, current, runs, deadline=deadline)
 
 
 def read_log(
@@ -201,7 +201,7 @@ def read_log(
         limit = 8 * limit if 8 * limit <= _SHORT_LOG else MAX_TERM
 
 
-def judged_by_lease(
+def with_lease_expiry(
     session: Session, role: str, current: Tenure, runs: Sequence[SlotRun], *, deadline: Deadline
 ) -> list[SlotRun]:
     """Return `runs`, with the current one marked as interrupted if its lease has expired. Raises NoQuorum."""
@@ -349,7 +349,7 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
             if not runs:
                 log = read_log(session, job.role, current, 1, deadline=deadline, counts=counts)
                 runs = slot_runs(log, current)
-            runs = judged_by_lease(session, job.role, current, runs, deadline=deadline)
+            runs = with_lease_expiry(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         runs = [] if current is None else slot_runs([], current)
     return _error_of(runs, job, session.node)

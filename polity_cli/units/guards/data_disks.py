@@ -102,7 +102,7 @@ class DataDisk:
             return self._failure("does not respond")
         self._probe = None
         if probe.returncode == 0:
-            return judge_usage(self._point, DiskUsage(*map(int, output.split())))
+            return evaluate_usage(self._point, DiskUsage(*map(int, output.split())))
         if probe.returncode == -signal.SIGKILL:
             return self._failure("does not respond")
         for message in map(os.strerror, _DISK_ERRORS):
@@ -117,7 +117,7 @@ class DataDisk:
         return ServiceProblem(Effect.UNWRITABLE, f"{self._point} {text}", hint)
 
 
-def judge_usage(point: str, usage: DiskUsage) -> ServiceProblem | None:
+def evaluate_usage(point: str, usage: DiskUsage) -> ServiceProblem | None:
     """Report a full or nearly full disk. The text has no figures, because each change of it is logged."""
     free = usage.free_blocks * usage.block_bytes
     size = usage.blocks * usage.block_bytes

@@ -136,14 +136,14 @@ class ContainerWatch:
             return ContainerState.RUNS
         try:
             if not container.presence():
-                return self._judge_absence(container, state)
+                return self._evaluate_absence(container, state)
         except Unfit:
             return ContainerState.UNKNOWN
         pid = container.pid()
         self._processes[container] = (pid, start_time(pid))
         return ContainerState.RUNS
 
-    def _judge_absence(self, container: Container, state: State) -> ContainerState:
+    def _evaluate_absence(self, container: Container, state: State) -> ContainerState:
         if not is_unchanged(state):
             return ContainerState.UNKNOWN
         was_seen_running = container in self._processes

@@ -61,7 +61,7 @@ class StackWatch:
     def _ask(self, stack: Stack, state: State) -> ResourceObservation:
         self._throttle.expire()
         try:
-            sight = self.judge(stack, state)
+            sight = self.evaluate(stack, state)
         except Unfit as error:
             is_still_well = (
                 self._latest == ResourceObservation() and self._processes and self._are_all_alive()
@@ -71,7 +71,7 @@ class StackWatch:
             self._throttle.note_answer()
         return sight
 
-    def judge(self, stack: Stack, state: State) -> ResourceObservation:
+    def evaluate(self, stack: Stack, state: State) -> ResourceObservation:
         """Return what the engine says now of a unit that is up. Raises Unfit."""
         unit = state["Id"]
         containers = stack.containers()

@@ -21,13 +21,6 @@ from typing import NamedTuple
 from polity_cli.system.systemd import ActiveState, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.goals import MemberFacts, ResourceGoal, ResourceRequest, Start
-from polity_cli.units.members.judge import (
-    UnitEnding,
-    UnitVerdict,
-    judge_down_service,
-    judge_unit,
-    why_follower_ended,
-)
 from polity_cli.units.members.snapshot import UnitSnapshot, tried_s
 from polity_cli.units.members.states import (
     awaits_restart,
@@ -37,6 +30,13 @@ from polity_cli.units.members.states import (
     is_up,
     stop_began_s,
     time_of,
+)
+from polity_cli.units.members.unit_verdicts import (
+    UnitEnding,
+    UnitVerdict,
+    evaluate_down_service,
+    evaluate_unit,
+    why_follower_ended,
 )
 
 _RESTART = ("restart",)
@@ -102,7 +102,7 @@ def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFact
     """Return what to do after a current snapshot, without a pin."""
     step = _accept(_end_deferrals(progress, snapshot), snapshot)
     if not step.request.starts:
-        step = _judge(step.progress, snapshot, facts)
+        step = _evaluate(step.progress, snapshot, facts)
     due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(snapshot.states[unit])]
     return _with_turns(step, snapshot, but=due)
 
@@ -207,7 +207,7 @@ def _start_of(name: str, snapshot: UnitSnapshot) -> Start:
     return Start(name, _RESTART) if snapshot.has_crashed(name) else Start(name)
 
 
-def _judge(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
+def _evaluate(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Act on the first failure, or else on a person's stop, or else go on with the starts."""
     verdicts = list(_verdicts(progress, snapshot, facts.refusals))
     failures = [verdict for verdict in verdicts if verdict.ending is not UnitEnding.STOPPED]
@@ -215,7 +215,7 @@ def _judge(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) 
         return _after(failures[0], progress, snapshot, facts)
     if verdicts and not is_stopped_for_job(progress, snapshot):
         return StartStep(progress, end=verdicts[0])
-    progress, verdict = _judge_followers(progress, snapshot, facts.now_s)
+    progress, verdict = _evaluate_followers(progress, snapshot, facts.now_s)
     if verdict is not None:
         return _after(verdict, progress._replace(suspects=frozenset()), snapshot, facts)
     if progress.suspects:
@@ -232,14 +232,14 @@ def _verdicts(
         state = snapshot.states[unit]
         verdict = None
         if mark.stage is Stage.STARTED:
-            verdict = judge_unit(unit, mark.since_s, snapshot, refusals.get(unit, ""))
+            verdict = evaluate_unit(unit, mark.since_s, snapshot, refusals.get(unit, ""))
         elif mark.stage is Stage.CRASHED and is_down(state) and not state["Job"]:
-            verdict = judge_down_service(unit, snapshot)
+            verdict = evaluate_down_service(unit, snapshot)
         if verdict is not None:
             yield verdict
 
 
-def _judge_followers(
+def _evaluate_followers(
     progress: StartProgress, snapshot: UnitSnapshot, now_s: float
 ) -> tuple[StartProgress, UnitVerdict | None]:
     suspects = set()
@@ -266,7 +266,7 @@ def _after(
     """Plan a restart in place, if one is left and may help. Otherwise end the term."""
     unit = verdict.unit
     if verdict.ending is UnitEnding.TAKEN_ALONG:
-        return _judge(progress.marked(unit, Stage.DUE, facts.now_s), snapshot, facts)
+        return _evaluate(progress.marked(unit, Stage.DUE, facts.now_s), snapshot, facts)
     if verdict.ending is not UnitEnding.CRASHED:
         return StartStep(progress, end=verdict)
     count = facts.restarts.get(unit, 0)

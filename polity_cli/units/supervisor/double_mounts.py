@@ -49,7 +49,7 @@ class DoubleMounts:
     def __init__(self, node: NodeParts, reporter: Reporter) -> None:
         self._node = node
         self._reporter = reporter
-        self._judged_s = -inf
+        self._evaluated_s = -inf
         self._is_reported = False
 
     def watch(self, lock: LeaseFacts | None, stop: Stop) -> None:
@@ -61,7 +61,7 @@ class DoubleMounts:
     def conclude(self, lock: LeaseFacts | None) -> None:
         """Check once more after a stop. From then on, another node may rightly start at any time."""
         self._check(lock, Stop())
-        self._judged_s = self._node.group.mounted_s
+        self._evaluated_s = self._node.group.mounted_s
         self._is_reported = False
 
     def _check(self, lock: LeaseFacts | None, stop: Stop) -> None:
@@ -82,7 +82,7 @@ class DoubleMounts:
 
     def _is_suspect(self, lock: LeaseFacts | None) -> bool:
         mounted_s = self._node.group.mounted_s
-        if self._node.definition.fence not in _FENCES or mounted_s <= self._judged_s:
+        if self._node.definition.fence not in _FENCES or mounted_s <= self._evaluated_s:
             return False
         return boottime_s() < suspect_until_s(mounted_s, lock)
 

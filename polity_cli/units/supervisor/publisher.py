@@ -116,7 +116,7 @@ class StatusPublisher:
         if facts.role.lease is None:
             return
         if stopping.ended.unhealthy:
-            self.reporter.judge_start(is_excused=stopping.is_excused)
+            self.reporter.override_start_result(is_excused=stopping.is_excused)
         if stopping.ended.has_lost_quorum:  # report it now: releasing is slow without a quorum
             self.reporter.on_lost_quorum(facts.role.lease.tenure.term)
 

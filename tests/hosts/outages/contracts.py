@@ -127,7 +127,7 @@ def setting_of(option: str) -> str:
 
 
 def may_change(action: Action, kind: str, name: str, *, was_set: bool) -> bool:
-    """Whether this action may change one of the settings that `judges.py` compares."""
+    """Whether this action may change one of the settings that `checkers.py` compares."""
     verb = action.verb
     is_named = action.role in ("", name)
     match kind:

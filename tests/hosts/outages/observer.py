@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 
 from tests.hosts.machine import SHARED_DISK, Host, Site
-from tests.hosts.outages import judges
+from tests.hosts.outages import checkers
 from tests.hosts.outages.view import (
     ADDRESSES,
     COLD,
@@ -167,8 +167,8 @@ class Lookout:
     def _watch(self) -> None:
         while not self._ended.wait(_LOOK_S):
             first = self._look()
-            if any(judges.on_two_nodes(first, first)):
-                self._findings.update(judges.on_two_nodes(first, self._look()))
+            if any(checkers.on_two_nodes(first, first)):
+                self._findings.update(checkers.on_two_nodes(first, self._look()))
 
     def _look(self) -> dict[str, dict[str, int]]:
         return {host.name: running_on(host) for host in self._site.hosts}

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterable
 from typing import TextIO
 
-from tests.hosts.outages import judges
+from tests.hosts.outages import checkers
 from tests.hosts.outages.draws import first_line, service_add
 from tests.hosts.outages.healing import end_faults, remedies
 from tests.hosts.outages.observer import Lookout
@@ -87,7 +87,7 @@ class Trial:
         results = self._stage.take(step)
         self._results += results
         print("  ->", ", ".join(f"{it.exit_code} in {it.seconds:.1f} s" for it in results), flush=True)
-        _check(judges.tracebacks({str(result.action): result.output for result in results}))
+        _check(checkers.tracebacks({str(result.action): result.output for result in results}))
         self._note_unpins(step)
         self._note_removals(results)
         self._note_rescue(step)
@@ -95,9 +95,9 @@ class Trial:
         self._note_stops(step)
         self._note_pauses(step, before)
         self._note_holders(results, before)
-        _check(judges.tracebacks(self._stage.logs()))
-        _check(judges.judge_step(results, before, self.view))
-        stopped = judges.planned_stops(results, before, self.view)
+        _check(checkers.tracebacks(self._stage.logs()))
+        _check(checkers.check_step(results, before, self.view))
+        stopped = checkers.planned_stops(results, before, self.view)
         _check(self._lookout.writes.check_saved({server: runs[server] for server in stopped}))
 
     def heal(self) -> None:
@@ -107,10 +107,10 @@ class Trial:
             tried.add(action)
             self.take(Step((action,)), "heal")
         retry_loop = Patience(self.wait_limit_s)
-        while any(judges.not_returned(self.view)) and not retry_loop.is_over():
+        while any(checkers.not_returned(self.view)) and not retry_loop.is_over():
             time.sleep(2)
             self._await_rest()
-        _check(judges.not_returned(self.view))
+        _check(checkers.not_returned(self.view))
         self._apply_remedies()
 
     def _apply_remedies(self) -> None:
@@ -125,12 +125,12 @@ class Trial:
                 tried.add(action)
                 self.take(Step((action,)), "heal")
                 retry_loop = Patience(self.wait_limit_s)
-            elif any(judges.missing_work(self.view)) and not retry_loop.is_over():
+            elif any(checkers.missing_work(self.view)) and not retry_loop.is_over():
                 time.sleep(2)
                 self._await_rest()
             else:
                 break
-        _check(judges.missing_work(self.view))
+        _check(checkers.missing_work(self.view))
 
     def evidence(self) -> str:
         parts = [f"== {it.action} -> {it.exit_code}\n{it.output}" for it in self._results[-4:]]
@@ -203,7 +203,7 @@ class Trial:
             machines = self._stage.machines()
             self._look()
             _check(self._lookout.findings())
-            findings = list(judges.unrest(self.view))
+            findings = list(checkers.unrest(self.view))
             if machines != self.view.machines:
                 findings.append("O5: the machines keep changing")
             if is_last or not findings:
@@ -223,7 +223,7 @@ class Trial:
         nodes = self.view._replace(machines=self._stage.machines()).connected
         node = nodes[next(self._turns) % len(nodes)]
         exit_code, output = self._stage.status(node)
-        _check(judges.tracebacks({f"status on {node}": output}))
+        _check(checkers.tracebacks({f"status on {node}": output}))
         status = json.loads(next((line for line in output.splitlines() if line.startswith("{")), "{}"))
         self.view = self.view._replace(machines=self._stage.machines(), exit_code=exit_code)
         if status.get("work") and not self.view.undissolved:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.beats.rules import LEASE, Case, Rules, World
 from tests.model.search import Path, Result, Search, explore
 

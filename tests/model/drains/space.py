@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.search import Path, Result, Search, explore
 
 if TYPE_CHECKING:

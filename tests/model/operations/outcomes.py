@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, Purpose, Verdict
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.operations import safety
@@ -155,7 +155,7 @@ class Outcomes(Voters):
             known = self._silent[op, progress] = self.progress(silent)
         return known
 
-    def _judge_ends(self, ops: int, history: int, voters: list[int]) -> tuple[int, int, list[int]]:
+    def _evaluate_ends(self, ops: int, history: int, voters: list[int]) -> tuple[int, int, list[int]]:
         """The state once it is judged how each operation may have ended."""
         numbers = self.ops.items[ops]
         for op, number in enumerate(numbers):
@@ -163,7 +163,7 @@ class Outcomes(Voters):
             key = (op, number, choices, history)
             known = self._judged.get(key)
             if known is None:
-                known = self._judged[key] = self._judge(ops, *key)
+                known = self._judged[key] = self._evaluate(ops, *key)
             progress, history = known
             if progress != number:
                 numbers = (*numbers[:op], progress, *numbers[op + 1 :])
@@ -182,10 +182,10 @@ class Outcomes(Voters):
             asked.append(after)
         return asked
 
-    def _judge(self, ops: int, op: int, number: int, choices: int, history: int) -> tuple[int, int]:
+    def _evaluate(self, ops: int, op: int, number: int, choices: int, history: int) -> tuple[int, int]:
         progress, now = self.progress.items[number], self.histories.items[history]
         if not progress.begun:
-            self._judge_first_read(op, now)
+            self._evaluate_first_read(op, now)
             return number, history
         if progress.proposer is None:
             return number, history
@@ -222,7 +222,7 @@ class Outcomes(Voters):
             found += known
         return found
 
-    def _judge_first_read(self, op: int, now: History) -> None:
+    def _evaluate_first_read(self, op: int, now: History) -> None:
         read = self.rules.first_read(op)
         for settled in now.chosen:
             for action in self.rules.end_after_read(op, read, settled):

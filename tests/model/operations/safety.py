@@ -25,8 +25,8 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
-from tests.judges.invariants import check_parity, conflict
-from tests.judges.operation import Violation
+from tests.checkers.invariants import check_parity, conflict
+from tests.checkers.operation import Violation
 from tests.model.ids import claim_of, operation_of
 from tests.model.operations.cases import Op, maker
 

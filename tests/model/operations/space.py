@@ -29,7 +29,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Verdict
 from polity_cli.consensus.tally import Chosen
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.ids import Order
 from tests.model.operations import safety, trace
 from tests.model.operations.cases import Case, Fate, Past, maker
@@ -192,7 +192,7 @@ class OperationSpace(Pruning):
         if self.symmetric:
             voters.sort()
         if self.assume.reads:
-            ops, history, voters = self._judge_ends(ops, history, voters)
+            ops, history, voters = self._evaluate_ends(ops, history, voters)
         if self._silences:
             ops, voters = self._silence_hopeless(ops, voters)
         return (ops, history, *(sorted(voters) if self.symmetric else voters))

@@ -20,7 +20,7 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Proposer
 from polity_cli.consensus.tally import Chosen
-from tests.judges.invariants import check_register
+from tests.checkers.invariants import check_register
 from tests.model.ids import Order, operation_of
 from tests.model.interning import Interner
 from tests.model.operations.cases import Case

@@ -27,8 +27,8 @@ from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
-from tests.judges.invariants import conflict
-from tests.judges.operation import Violation
+from tests.checkers.invariants import conflict
+from tests.checkers.operation import Violation
 from tests.model.ids import operation_of
 from tests.model.reconfiguration import past
 from tests.model.reconfiguration.lists import Lists
@@ -41,7 +41,7 @@ if TYPE_CHECKING:  # that module imports this one
     from tests.model.reconfiguration.space import Act, ReconfigurationSpace
 
 
-class Judge:
+class SafetyChecker:
     """Judges the states of one space."""
 
     def __init__(self, space: ReconfigurationSpace) -> None:

@@ -20,14 +20,14 @@ from typing import NamedTuple
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Proposer
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
 from tests.model.reconfiguration import past, trace
 from tests.model.reconfiguration.answers import Answers, Key, ReservationTaken
 from tests.model.reconfiguration.cases import Case, Coordinator, Op
 from tests.model.reconfiguration.proposers import Action, Progress, Proposers
-from tests.model.reconfiguration.safety import Judge
+from tests.model.reconfiguration.safety import SafetyChecker
 from tests.model.reconfiguration.voters import Entry, Message, Vote, Voters
 from tests.model.reconfiguration.votes import Votes
 from tests.model.search import Path, Search, State
@@ -71,7 +71,7 @@ class ReconfigurationSpace:
         self.spans = [(sum(sizes[:k]), sum(sizes[: k + 1])) for k in range(len(sizes))]
         self.votes = Votes(self.voters, self.kinds, case.first_epoch, forgets=self.prunes)
         self._answers = self.answers_of(self)
-        self._judge = Judge(self)
+        self._checker = SafetyChecker(self)
         self._effects: dict[tuple[int, int], tuple[Action, int, int]] = {}
         self._entering: dict[tuple[int, int, Key, int], tuple[Action | None]] = {}
         self._entries: dict[int, Electorate] = {}
@@ -109,17 +109,17 @@ class ReconfigurationSpace:
     def steps(self, state: State) -> Iterator[tuple[Act, State]]:
         for act, after in self.acts(state):
             try:
-                self._judge.check_outcome(act, after)
+                self._checker.check_outcome(act, after)
             except Violation as violation:
                 violation.step = act
                 raise
             yield act, after
 
     def check(self, state: State) -> None:
-        self._judge.check(state)
+        self._checker.check(state)
 
     def check_reached(self, search: Search) -> None:
-        search.reads = self._judge.reads
+        search.reads = self._checker.reads
 
     def describe(self, path: Path) -> tuple[str, ...]:
         return trace.describe(self, path)

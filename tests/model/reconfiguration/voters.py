@@ -18,7 +18,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.wire import electorate_codec
-from tests.judges.invariants import check_register, without_fast_vote
+from tests.checkers.invariants import check_register, without_fast_vote
 from tests.model import ways
 from tests.model.interning import Interner
 from tests.model.reconfiguration import crowd, past

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import inf
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.search import Path, Result, Search, explore
 from tests.model.takeover.rules import TAKES_OVER, VACANT, Case, Phase, Rules, Run, Voter, World
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.beats import DRAWS
 from tests.simulation.runs.schedule import simulate, simulate_many
 from tests.simulation.runs.week import simulate_week

@@ -12,7 +12,7 @@ from polity_cli.run.lifecycle import Run
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.stop import Stop
-from tests.judges.runs import Event
+from tests.checkers.runs import Event
 from tests.simulation.runs.call import Call
 
 if TYPE_CHECKING:

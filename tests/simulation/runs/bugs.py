@@ -171,7 +171,7 @@ RANDOM = {
     "the_end_is_noted_before_the_command_has_ended": "R2",
     "voters_do_not_learn_of_the_slot": "R4",
 }
-"""These bugs soon break a promise in random schedules: its name in `tests/judges/runs.py`."""
+"""These bugs soon break a promise in random schedules: its name in `tests/checkers/runs.py`."""
 
 SEEDS = 400
 """The number of schedules to try: several times as many as the slowest bug takes."""

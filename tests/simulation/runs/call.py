@@ -11,7 +11,7 @@ from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import execute
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
-from tests.judges.runs import Event
+from tests.checkers.runs import Event
 from tests.simulation.runs.command import FakeRunner, FakeWatchdog
 from tests.simulation.runs.process import Process, current
 

@@ -12,14 +12,14 @@ from polity_cli.consensus.tenure import is_joint_epoch
 from polity_cli.errors import LedgerError
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.versions import TODAY, seen_by
 from tests.simulator.network import Observer
 
 _FASTEST_CLOCK = 1.1
 
 
-class CoverJudge(Observer):
+class CoverChecker(Observer):
     """`commands` returns the role, the term and the latest end of each command that runs."""
 
     def __init__(self, environment, commands):
@@ -34,10 +34,10 @@ class CoverJudge(Observer):
         if commands := self._commands():
             newest = max(map(self._net.ledger, self._net.hosts), key=lambda ledger: ledger.me().epoch)
             for command in commands:
-                self._judge(entered_record(newest), *command)
+                self._evaluate(entered_record(newest), *command)
         self._net.call_at(self._net.now_s + every_s, self.probe, every_s)
 
-    def _judge(self, electorate, role, term, until_s):
+    def _evaluate(self, electorate, role, term, until_s):
         short, covering = {}, set()
         for voter in electorate.voters:
             if who := self._who_answers_less(voter.node, role, term, until_s - self._net.now_s):

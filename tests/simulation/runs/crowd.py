@@ -6,7 +6,7 @@ from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.consensus import messages as m
 from polity_cli.voter.schema import ledger_path
 from polity_cli.wire import codec
-from tests.judges.runs import judge_runs
+from tests.checkers.runs import check_runs
 from tests.simulation.runs.machines import NodeLedger
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import Simulation
@@ -77,7 +77,7 @@ class Crowd(Simulation):
         return () if self.is_lost(message) else (parcel,)
 
     def _finish(self):
-        judge_runs(self.events)
+        check_runs(self.events)
 
 
 def _kind(message):

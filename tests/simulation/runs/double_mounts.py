@@ -4,7 +4,7 @@ G9 of `managed_services.py` holds in both directions here: a node reports a doub
 one.
 """
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.managed_services import ServiceSimulation
 from tests.simulation.runs.plan import Kind, Schedule
 from tests.simulation.runs.reserved import Pause, Reserved, Scene

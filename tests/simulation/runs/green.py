@@ -32,8 +32,8 @@ from polity_cli.status.status import Status
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire.report import WorkReport
-from tests.judges.operation import Violation
-from tests.judges.runs import judge_runs
+from tests.checkers.operation import Violation
+from tests.checkers.runs import check_runs
 from tests.simulation.runs import call as call_module
 from tests.simulation.runs.command import FakeRunner
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
@@ -107,7 +107,7 @@ class Trusting(Simulation):
             self._pass(_SHOW_S * bool(self.script.faults))
             if not (self._drain() if self.script.drains else self._kill_if_green()):
                 self._mend()
-        judge_runs(self.events)
+        check_runs(self.events)
 
     def _set_up_work(self):
         since = int(self.environment.time_of_day(""))

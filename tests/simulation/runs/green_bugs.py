@@ -10,7 +10,7 @@ from polity_cli.reports.inspector import Inspector
 from polity_cli.run import lifecycle
 from polity_cli.run.holder import Holder
 from polity_cli.run.reporter import Reporter
-from polity_cli.status import judge_nodes
+from polity_cli.status import node_problems
 from polity_cli.view import progress
 from polity_cli.wire.report import NodeReport
 from tests.simulation.runs.green import Fault, Script, result_of
@@ -37,7 +37,7 @@ BUGS = {
     "a run that waits can start": ("V1", _on("n1", Fault.FAILED), Reporter, "on_failed_start", _nothing),
     "a place proves a run": ("V1", _on("n1", Fault.KILLED), store, "_RUNS_RETURN_S", inf),
     "any configuration will do": ("V1", _on("n1", Fault.TYPO), Inspector, "_config_error", _nothing),
-    "any clock will do": ("V1", _on("n1", Fault.BEHIND, seed=1), judge_nodes, "CLOCK_OFF_S", inf),
+    "any clock will do": ("V1", _on("n1", Fault.BEHIND, seed=1), node_problems, "CLOCK_OFF_S", inf),
     "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), lifecycle, "future_slot", _nothing),
     "a service that is up stays up": ("V2", _TO_BROKEN, progress, "STEADY_S", 0),
     "a command that runs is up": ("V2", _TO_BROKEN._replace(has_health=True), Holder, "has_come_up", True),

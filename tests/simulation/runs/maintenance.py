@@ -9,7 +9,7 @@
     N     after the faults, work that waits for a nested run ends, and so does the drain that waits for it
     L     after the faults, the undrains and the resumes, the service runs again: on a node that was drained
 
-The rules of `tests/judges/runs.py` and `takeovers.py` hold too.
+The rules of `tests/checkers/runs.py` and `takeovers.py` hold too.
 `python -m tests.simulation.runs.maintenance SEED [nested]` prints a log.
 """
 
@@ -30,8 +30,8 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NotFit
 from polity_cli.maintenance import node_checks
 from polity_cli.run import lifecycle, nesting
-from tests.judges.operation import Violation
-from tests.judges.runs import Event, Span, spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs import block
 from tests.simulation.runs.maintenance_plan import (
     ROLL_CALL,
@@ -208,7 +208,7 @@ class Maintenance(Simulation):
             opposite = Order(0.0, order.node, _OPPOSITE[order.verb], order.target)
             net.call_at(net.now_s + order.undo_s, self._order, opposite)
         if operator.has_succeeded and order.verb is Verb.DRAIN:
-            self._judge_quorum(operator)
+            self._evaluate_quorum(operator)
             if order.reboot_s:
                 net.call_at(net.now_s + order.lingers_s, self._reboot, operator)
 
@@ -262,7 +262,7 @@ class Maintenance(Simulation):
             (it.began_s for it in undoings if it.target == target and it.ended_s >= done.began_s), default=inf
         )
 
-    def _judge_quorum(self, last: Operator) -> None:
+    def _evaluate_quorum(self, last: Operator) -> None:
         """A change of the voters during the last try may rely on a drained node; that is not the drain's."""
         electorate, node = last.electorate, last.order.target
         assert electorate is not None
@@ -281,8 +281,8 @@ class Maintenance(Simulation):
         ):
             raise Violation(f"D2: {last.name} has succeeded, but a quorum needs one of {sorted(gone)}")
 
-    def _judge_events(self) -> None:
-        super()._judge_events()
+    def _evaluate_events(self) -> None:
+        super()._evaluate_events()
         working = {call.name for call in self.calls if call.is_working}
         commands = [it._replace(at=(*it.at, inf)) if it.run in working else it for it in spans(self.events)]
         for span in commands:
@@ -299,9 +299,9 @@ class Maintenance(Simulation):
                         )
             for removal in self.removals:
                 if (removal.role, removal.term) == (span.role, span.term) and span.ended > removal.at_s:
-                    self._judge_removal(removal, span, commands)
+                    self._evaluate_removal(removal, span, commands)
 
-    def _judge_removal(self, removal: _Removal, span: Span, commands: list[Span]) -> None:
+    def _evaluate_removal(self, removal: _Removal, span: Span, commands: list[Span]) -> None:
         """A service whose lease was over may start during the try, as in a take-over."""
         by, is_drain = removal.by, removal.by.order.verb is Verb.DRAIN
         if span.slot:
@@ -335,7 +335,7 @@ class Maintenance(Simulation):
             raise Violation("L: an operator's command does not end")
         if self.steps:  # a step that nobody awaits may start long after the drain
             net.run(net.now_s + _STRAGGLERS_S)
-        self._judge_events()
+        self._evaluate_events()
         drained = sorted({it.order.target for it in self.operators if it.order.verb is Verb.DRAIN})
         paused = sorted({it.order.target for it in self.operators if it.order.verb is Verb.PAUSE})
         for verb, targets in ((Verb.UNDRAIN, drained), (Verb.RESUME, paused)):
@@ -346,7 +346,7 @@ class Maintenance(Simulation):
         if not self._starts(survivor) and survivor.is_over and survivor.plan.stalls:
             # A stall can make the first confirmation too old. Then the run ends, and systemd starts another.
             self._starts(survivor := self._add(service(survivor.plan.node), "the last run"))
-        self._judge_events()
+        self._evaluate_events()
         if all(event.run != survivor.name for event in self.events):
             raise Violation(f"L: all is undrained and resumed, but {survivor.name} does not start")
 

@@ -14,7 +14,7 @@ G8  after the pin of a service that fails or is paused, its node has the mounts.
 G9  a node reports a double mount only if it had one
 G10 a node releases the work lock of running resources only if an operator knows that they become unmanaged
 
-`managed/judge.py` has the claims about the members, M1 to M7, which each script must keep too.
+`managed/checker.py` has the claims about the members, M1 to M7, which each script must keep too.
 """
 
 import sys
@@ -36,7 +36,7 @@ from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.units.setup import unblocking
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.maintenance_plan import Order, Verb
 from tests.simulation.runs.managed import deeds, seams
 from tests.simulation.runs.managed.deeds import Backup, Change, Deed, Removal
@@ -196,7 +196,7 @@ class ServiceSimulation(Simulation):
         is_overruled = any(
             it.kind in _ENDS_PAUSES and it.at_s > self._paused_s - 5 for it in self.script.incidents
         )
-        is_for_disk = disk_pins.suspends_pause(self._judge_of_takeovers.newest(lock_of(ROLE)))
+        is_for_disk = disk_pins.suspends_pause(self._takeover_checker.newest(lock_of(ROLE)))
         if self._is_paused and not (is_overruled or is_for_disk):
             self.accuse(f"G3: the work starts on {machine.node} during a pause")
 
@@ -250,7 +250,7 @@ class ServiceSimulation(Simulation):
                 machine.boot(is_managed=node in self._added)
             case Kind.PAUSE if machine:
                 machine.has_failed = True
-                machine.judge.on_freeze()
+                machine.checker.on_freeze()
             case Kind.KILL_RUNNER if was_up:
                 machine.supervisor.kill(SIGKILL)
             case Kind.STOP if was_up:
@@ -413,14 +413,14 @@ class ServiceSimulation(Simulation):
             self._as_user("n2", self._resume)
 
         for machine in self._machines.values():
-            if machine.judge.may_be_stopped:
+            if machine.checker.may_be_stopped:
                 self._apply_incident(Incident(0.0, machine.node, Deed.START, (machine.services[-1].name,)))
 
         def is_at_work():
             return any(
                 it.is_at_work
                 and all(unit.is_active for unit in it.members)
-                and self._judge_of_takeovers.newest(ROLE).holder == it.node
+                and self._takeover_checker.newest(ROLE).holder == it.node
                 for it in self._machines.values()
             )
 

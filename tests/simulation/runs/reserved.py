@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.units.storage.interface import Storage
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.managed_services import HOLDER, Act, Care, Mistake, Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import current
@@ -104,7 +104,7 @@ class Reserved(ServiceSimulation):
 
     @property
     def _lock(self):
-        return self._judge_of_takeovers.newest(lock_of(ROLE))
+        return self._takeover_checker.newest(lock_of(ROLE))
 
     # The disk
 
@@ -171,7 +171,7 @@ class Reserved(ServiceSimulation):
 
         self.environment.tell(pause.node, f"is paused with its clock, {self.paused_at[-1]}")
         self._unmanaged = ""
-        self._machines[pause.node].judge.on_freeze()
+        self._machines[pause.node].checker.on_freeze()
         self._net.pause(pause.node)
         self._paused.setdefault(pause.node, (self._net.now_s, self._net.take_events(pause.node)))
         self._wake(pause.wakes)

@@ -6,7 +6,7 @@
     A4    if no command has succeeded and all lines have ended by themselves, one of them has reported that
     L     once the faults are over, every line ends by itself
 
-The rules of `tests/judges/runs.py` hold too. `python -m tests.simulation.runs.retries SEED` prints a log.
+The rules of `tests/checkers/runs.py` hold too. `python -m tests.simulation.runs.retries SEED` prints a log.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from polity_cli.run import lifecycle
 from polity_cli.run.job import Bounds
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.attempts import split_attempt
-from tests.judges.operation import Violation
-from tests.judges.runs import Event, judge_runs
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Event, check_runs
 from tests.simulation.runs import call as call_module
 from tests.simulation.runs import plan as plans
 from tests.simulation.runs.command import FakeRunner
@@ -183,7 +183,7 @@ class Retries(Simulation):
         until_s = net.now_s + _ENDS_IN_S
         while net.now_s < until_s and not all(call.is_over for call in self.lines):
             net.run(net.now_s + 10.0)
-        self._judge_events()
+        self._evaluate_events()
         if stuck := [call.name for call in self.lines if not call.is_over]:
             raise Violation(f"L: these runs do not end: {', '.join(stuck)}")
         have_ended = all(call.name in self.environment.exit_codes for call in self.lines)
@@ -195,7 +195,7 @@ class Retries(Simulation):
         ):
             raise Violation("A4: no command has succeeded, and no line says so")
 
-    def _judge_events(self) -> None:
+    def _evaluate_events(self) -> None:
         starts = self.starts
         if len(starts) > 1 + self.script.retries:
             raise Violation(f"A1: {len(starts)} commands have started")
@@ -207,7 +207,7 @@ class Retries(Simulation):
             raise Violation(f"A2: {late[0]}, after the success in term {min(recorded)} was recorded")
         if self._skips:
             raise Violation(f"A3: {self._skips[0]}")
-        judge_runs([event._replace(run=f"{event.run}, term {event.term}") for event in self.events])
+        check_runs([event._replace(run=f"{event.run}, term {event.term}") for event in self.events])
 
 
 def draw(seed: int) -> Script:

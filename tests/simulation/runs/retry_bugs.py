@@ -14,7 +14,7 @@ from polity_cli.run.reasons import lease_over
 from polity_cli.run.slots import retries
 from polity_cli.run.slots.retries import Attempts, SlotProgress
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun, slot_runs
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.model.retries.space import Bug
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, Stall

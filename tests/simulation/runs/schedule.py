@@ -1,6 +1,6 @@
 """Simulates a schedule of runs and checks the promises of `docs/guides/locks.md`.
 
-- Safety: no two commands of a role run at once, and no slot is run twice (`tests/judges/runs.py`).
+- Safety: no two commands of a role run at once, and no slot is run twice (`tests/checkers/runs.py`).
 - Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B2).
 - Limits: a command that is unhealthy, or has reached its time limit, is stopped (H).
 - Liveness: a role without a run becomes free. At the end all faults are over, all runs have ended, and the
@@ -33,16 +33,16 @@ from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
-from tests.judges.operation import Violation
-from tests.judges.runs import Event, judge_runs, spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Event, check_runs, spans
 from tests.simulation.runs.block import Block
 from tests.simulation.runs.call import Call
-from tests.simulation.runs.cover import CoverJudge
+from tests.simulation.runs.cover import CoverChecker
 from tests.simulation.runs.environment import Environment
 from tests.simulation.runs.old_runs import play_old_runs
 from tests.simulation.runs.plan import DISTURBED_S, SPAN_S, STALLED, Incident, Kind, RunPlan, Schedule, draw
 from tests.simulation.runs.process import Process, current
-from tests.simulation.runs.takeovers import TakeoverJudge
+from tests.simulation.runs.takeovers import TakeoverChecker
 from tests.simulation.runs.versions import TODAY
 from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import Drop, Only, Parcel, Way
@@ -76,7 +76,7 @@ class Simulation:
         self._helpers: list[Process] = []
         self._calm = Stop()
         self.takeovers = 0
-        self._judge_of_takeovers = TakeoverJudge(self.environment.net.clock, self._plan_of)
+        self._takeover_checker = TakeoverChecker(self.environment.net.clock, self._plan_of)
         self.environment.machines.rates.update(zip(self.environment.nodes, schedule.rates, strict=False))
         for node in schedule.old_voters:
             host = self.environment.net.hosts[node]
@@ -89,7 +89,7 @@ class Simulation:
             self._set_up(patch)
             patch.setattr(command_runs, "Run", lambda *args: self._call_named(current().name).make_run(*args))
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
-            self._judge_of_takeovers.set_up(patch)
+            self._takeover_checker.set_up(patch)
             for method in self.stalled:
                 patch.setattr(Session, method, self._with_stalls(method))
             play_old_runs(patch, lambda: (plan := self._plan_of(current().name)) is not None and plan.is_old)
@@ -103,7 +103,7 @@ class Simulation:
             for incident in self.schedule.incidents:
                 self._plan_incident(incident)
             if self.schedule.probe_s < inf:
-                net.observer = CoverJudge(self.environment, self._commands)
+                net.observer = CoverChecker(self.environment, self._commands)
                 net.observer.probe(self.schedule.probe_s)
             try:
                 net.run(self.span_s)
@@ -324,7 +324,7 @@ class Simulation:
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
             self._apply_incident(Incident(0.0, node, Kind.STOP))
         net.run(net.now_s + _CALM_S)
-        self._judge_events()
+        self._evaluate_events()
         if is_stalled:
             raise Violation("T4: the holder is dead, but the survivor does not start in time")
         if stuck := [call.name for call in self.calls if not call.is_over]:
@@ -341,9 +341,9 @@ class Simulation:
             if all(event.run != "the last run" for event in self.events):
                 raise Violation("L: the role is still held, but nothing runs for it")
 
-    def _judge_events(self) -> None:
-        judge_runs(self.events)
-        self.takeovers = self._judge_of_takeovers.judge(self.events)
+    def _evaluate_events(self) -> None:
+        check_runs(self.events)
+        self.takeovers = self._takeover_checker.evaluate(self.events)
         lasted_s = {span.run: span.ended - span.began for span in spans(self.events)}
         for call in self.calls:
             if call.plan.is_healthy and lasted_s.get(call.name, 0.0) < call.plan.seconds - 1e-6:
@@ -363,8 +363,8 @@ class Simulation:
 
         The survivor is a run that has waited through the faults, if there is one.
         """
-        net, judge = self.environment.net, self._judge_of_takeovers
-        dead = judge.newest(ROLE).holder
+        net, checker = self.environment.net, self._takeover_checker
+        dead = checker.newest(ROLE).holder
         others = [node for node in self.environment.nodes if node != dead]
         for node in others:
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
@@ -385,7 +385,7 @@ class Simulation:
             limit_s += _BACK_OFF_S + sum(stall.seconds for stall in survivor.plan.stalls)
         self.environment.tell(survivor.name, "is the only run now")
         net.run(net.now_s + limit_s, done=lambda: survivor.runner is not None)
-        return survivor.runner is not None or judge.may_stay_held(ROLE)
+        return survivor.runner is not None or checker.may_stay_held(ROLE)
 
     def _kill_all(self) -> None:
         self._calm.set()
@@ -468,7 +468,7 @@ def simulate_many(seeds: range, draw: Callable[[int], Schedule] | None = None) -
     commands = handovers = failovers = takeovers = 0
     for seed in seeds:
         simulation = simulate(seed, draw and draw(seed))
-        verdict = judge_runs(simulation.events)
+        verdict = check_runs(simulation.events)
         commands += verdict.runs
         handovers += verdict.handovers
         takeovers += simulation.takeovers

@@ -28,7 +28,7 @@ from polity_cli.run.slots.cron import slot_of
 from polity_cli.status import schedules, status
 from polity_cli.status.work import Level
 from polity_cli.view.role_uses import HAND_OVER_S
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs import call as call_module
 from tests.simulation.runs.command import FakeRunner
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule

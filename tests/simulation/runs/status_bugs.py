@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.status import changes, crashes, idle, judge_jobs
+from polity_cli.status import changes, crashes, idle, job_problems
 from tests.simulation.runs.status import Fault, Script, failure_of
 
 
@@ -28,13 +28,13 @@ BUGS = {
     "crashes are not counted": Bug("W1", Fault.CRASHING, crashes, "_CRASHES", inf),
     "a service never recovers": Bug("W2", Fault.CRASHING, crashes, "_STEADY_S", inf),
     "a job that has ended is done": Bug(
-        "W1", Fault.JOB_FAILS, judge_jobs, "_state_of", lambda *_, **__: "done"
+        "W1", Fault.JOB_FAILS, job_problems, "_state_of", lambda *_, **__: "done"
     ),
     "a job on a dead node runs": Bug(
         "W1", Fault.JOB_DIES, changes.RecentChanges, "_check_leases", lambda *_: None
     ),
-    "a job may run for ever": Bug("W1", Fault.JOB_HANGS, judge_jobs, "is_after", lambda *_: False),
-    "no slot is ever due": Bug("W1", Fault.NO_CRON, judge_jobs, "is_after", lambda *_: False),
+    "a job may run for ever": Bug("W1", Fault.JOB_HANGS, job_problems, "is_after", lambda *_: False),
+    "no slot is ever due": Bug("W1", Fault.NO_CRON, job_problems, "is_after", lambda *_: False),
 }
 
 

@@ -84,10 +84,10 @@ class _Misled(NamedTuple):
 
 
 def _mislead_taker(patch: Patch, change: Callable[[list], list]) -> None:
-    shipped = takeover.HolderWatch.judge
+    shipped = takeover.HolderWatch.evaluate
     patch.setattr(
         takeover.HolderWatch,
-        "judge",
+        "evaluate",
         lambda self, session, *rest: shipped(self, _Misled(session, change), *rest),
     )
 

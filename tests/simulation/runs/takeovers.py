@@ -15,8 +15,8 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.consensus.tenure import VACANT, Tenure
-from tests.judges.operation import Violation
-from tests.judges.runs import Event, Span, spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs.process import current
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class _Origin(NamedTuple):
     poll: tuple[float, float]
 
 
-class TakeoverJudge:
+class TakeoverChecker:
     """Watches all operations. `plan_of` returns the plan of a program that is a run."""
 
     def __init__(self, clock: Callable[[], float], plan_of: Callable[[str], RunPlan | None]) -> None:
@@ -82,7 +82,7 @@ class TakeoverJudge:
         plan = self._origins[tenure.claim].plan
         return plan is None or plan.keep or plan.is_old
 
-    def judge(self, events: Sequence[Event]) -> int:
+    def evaluate(self, events: Sequence[Event]) -> int:
         """Return the number of take-overs. Raises Violation."""
         commands = {(span.run, span.term): span for span in spans(events)}
         count = 0

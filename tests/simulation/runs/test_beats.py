@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from polity_cli.wire import codec
-from tests.judges.runs import spans
+from tests.checkers.runs import spans
 from tests.simulation.runs.agents import Host
 from tests.simulation.runs.beats import DRAWS, THREE, stalls, with_agents
 from tests.simulation.runs.plan import Incident, Kind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs import changes
 from tests.simulation.runs.changes import beside_a_long_lease, under_a_command
 from tests.simulation.runs.schedule import simulate

@@ -11,7 +11,7 @@ from polity_cli.consensus import lease_list
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.run import nesting
 from polity_cli.run.job import Bounds
-from tests.judges.runs import spans
+from tests.checkers.runs import spans
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import simulate
 from tests.simulation.runs.maintenance_bugs import PLANTED, drain_of, is_found, nested, pause_of

@@ -11,8 +11,8 @@ from polity_cli.consensus import lease_list
 from polity_cli.run import takeover
 from polity_cli.run.job import Bounds
 from polity_cli.voter import leases
-from tests.judges.operation import Violation
-from tests.judges.runs import spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import spans
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation, simulate

@@ -8,7 +8,7 @@ from polity_cli.run.renewals import Renewals
 from polity_cli.run.renewer import Renewer
 from polity_cli.run.reporter import Reporter
 from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.managed.deeds import Deed
 from tests.simulation.runs.managed.units import Habits
 from tests.simulation.runs.managed_services import Act, Care, Repair, Script, draw_disk, play

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.managed_services import Care, Repair
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.reserved import OWN_SUCCESSOR, TWO_PATHS, Pause, San, Scene, draw, play

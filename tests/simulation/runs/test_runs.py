@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.bugs import BUGS, DIRECTED, RANDOM, SEEDS, UNUSED_SLOTS
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import simulate, simulate_many

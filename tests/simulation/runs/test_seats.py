@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.run import lifecycle
 from polity_cli.run.job import Bounds
-from tests.judges.runs import judge_runs
+from tests.checkers.runs import check_runs
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
 from tests.simulator.electorates import FIVE, FIXED, ROLE
@@ -51,7 +51,7 @@ class Fleet(Simulation):
     def _finish(self):
         net = self.environment.net
         net.run(net.now_s + 200, done=lambda: all(call.is_over for call in self.calls))
-        judge_runs(self.events)
+        check_runs(self.events)
 
 
 def play(runs, incidents=(), *, shape="5", kills=(), seed=0, has_agents=True, old=()):

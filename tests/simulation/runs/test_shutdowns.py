@@ -13,7 +13,7 @@ from polity_cli.shutdown import rules
 from polity_cli.shutdown.rules import QuorumHold
 from polity_cli.units.definition import Definition
 from polity_cli.units.supervisor.rules import ending
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.managed.units import TEXTS, Habits
 from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident

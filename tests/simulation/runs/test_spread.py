@@ -20,7 +20,7 @@ from polity_cli.run.queue import OwnPlace
 from polity_cli.run.spread import StandbyBalancer
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from tests.judges.runs import judge_runs, spans
+from tests.checkers.runs import check_runs, spans
 from tests.simulation.runs import call as call_module
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.process import Process, current
@@ -64,7 +64,7 @@ class Fleet(Simulation):
             reporting.set_up(self.patch)
             self._helpers += map(reporting.start, self.environment.nodes)
             self._story(self)
-        judge_runs(self.events)
+        check_runs(self.events)
 
     def _cut(self, parcel, chance):
         self.questions += parcel.way is Way.ASK

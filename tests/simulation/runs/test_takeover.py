@@ -8,8 +8,8 @@ import pytest
 
 from polity_cli.run import candidacy
 from polity_cli.run.job import Bounds
-from tests.judges.operation import Violation
-from tests.judges.runs import Span, spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Span, spans
 from tests.model.takeover.rules import Bug
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.cli.common import terminal
 from polity_cli.consensus import tenure
 from polity_cli.run.held_role import HeldRole
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs import week
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.week import HOUR_S, Report, simulate_week

@@ -2,7 +2,7 @@
 
 Cron starts the hourly job, a timer as in `docs/samples/` the nightly one. There are three rules:
 
-    R4    no slot is run twice (`tests/judges/runs.py`)
+    R4    no slot is run twice (`tests/checkers/runs.py`)
     W1    a slot is run if a node asks for it that reaches a quorum, and there was no fault shortly before
     W2    if a slot is not run, or not to its end, `polity slots` tells so. If it is not run, so does
           a run that asked for it, on stderr
@@ -22,8 +22,8 @@ from zoneinfo import ZoneInfo
 from polity_cli.run.job import Bounds
 from polity_cli.run.slots.cron import slot_of, time_of
 from polity_cli.run.slots.runs import slot_runs, with_missed
-from tests.judges.operation import Violation
-from tests.judges.runs import spans
+from tests.checkers.operation import Violation
+from tests.checkers.runs import spans
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
 from tests.simulator.faults import Way, later
@@ -229,7 +229,7 @@ class Week(Simulation):
                 self._apply_incident(Incident(0.0, node, kind))
         net.run(net.now_s + HOUR_S / 2)
         self._is_calm = True
-        self._judge_events()
+        self._evaluate_events()
         told: dict[str, list[SlotRun]] = {}
 
         def ask(session: Session) -> None:
@@ -241,9 +241,9 @@ class Week(Simulation):
         for job, slots in self._due.items():
             rows = {run.slot: run for run in told[job]}
             for slot in slots:
-                self._judge(job, slot, rows.get(slot))
+                self._evaluate(job, slot, rows.get(slot))
 
-    def _judge(self, job: str, slot: str, row: SlotRun | None) -> None:
+    def _evaluate(self, job: str, slot: str, row: SlotRun | None) -> None:
         calls = [call for call in self.calls if (call.plan.role, call.plan.slot) == (job, slot)]
         names = {call.name: call for call in calls}
         ran = [span for span in spans(self.events) if span.run in names]

@@ -47,7 +47,7 @@ class StackKind(ContainerKind):
     def _check_running(self, stack: Stack, state: State) -> None:
         if not stack.containers():
             raise BadInput(f"polity cannot find any container of {self.name}", hint=self._naming_hint)
-        if lost := self._stack_watch.judge(stack, state).lost:
+        if lost := self._stack_watch.evaluate(stack, state).lost:
             raise BadInput(
                 f"{lost}, which polity would treat as a failure",
                 hint="start the container again, or take its service out of the stack",

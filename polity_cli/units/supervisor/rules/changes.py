@@ -9,8 +9,8 @@ is final once that command has exited.
 
 from math import inf
 
-from polity_cli.units.members.judge import UnitEnding
 from polity_cli.units.members.starts import Stage, StartProgress, StartStep
+from polity_cli.units.members.unit_verdicts import UnitEnding
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import Decision
 from polity_cli.units.supervisor.rules.facts import Facts

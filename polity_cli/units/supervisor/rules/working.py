@@ -10,8 +10,8 @@ from math import inf
 from polity_cli.run import disk_pins, reasons
 from polity_cli.units.members import starts
 from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
-from polity_cli.units.members.judge import UnitEnding
 from polity_cli.units.members.starts import Stage, StartProgress, StartStep
+from polity_cli.units.members.unit_verdicts import UnitEnding
 from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules

@@ -66,7 +66,7 @@ def do(machine, deed, target=""):
     unit = machine.systemd.units.get(target)
     match deed:
         case Deed.START | Deed.RESTART:
-            machine.judge.on_start_by_person(unit)
+            machine.checker.on_start_by_person(unit)
             _systemctl(machine, deed.name.lower(), unit)
         case Deed.STOP:
             _stop(machine, unit)
@@ -84,7 +84,7 @@ def do(machine, deed, target=""):
         case Deed.CRASH:
             unit.exit()
         case Deed.STALL:
-            machine.judge.on_freeze()
+            machine.checker.on_freeze()
             machine.program.stall(float(target))
         case trouble if trouble in _TROUBLES:
             setattr(unit, *_TROUBLES[trouble])
@@ -121,7 +121,7 @@ def append_with_rollback(machine):
 
 def step_down(machine):
     if machine.program.takes_orders:
-        machine.judge.may_be_stopped = True
+        machine.checker.may_be_stopped = True
         machine.program.submit(StepDown())
 
 
@@ -131,7 +131,7 @@ def reload(machine, lease_s, fence=None):
         return
     fence = fence or machine.fence
     cause = "--fence has changed" if fence != machine.fence else ""
-    machine.judge.on_reload(lease_s)
+    machine.checker.on_reload(lease_s)
     machine.program.submit(Replace(("polity",), START_S / 3, lease_s, fence=fence, restart_cause=cause))
 
 
@@ -143,7 +143,7 @@ def _systemctl(machine, verb, unit):
 def _stop(machine, unit):
     running = [service for service in machine.services if service.main_pid and not _is_going(service)]
     _systemctl(machine, "stop", unit)
-    machine.judge.on_stop_by_person(filter(_is_going, running))
+    machine.checker.on_stop_by_person(filter(_is_going, running))
 
 
 def _is_going(service):
@@ -153,15 +153,15 @@ def _is_going(service):
 
 
 def _by_hand(machine, deed, mount):
-    judge = machine.judge
-    judge.is_by_hand = True
+    checker = machine.checker
+    checker.is_by_hand = True
     if deed is Deed.UMOUNT:
         mount.unmount_by_hand(is_lazy=True)
     elif not mount.is_mounted:
         if not machine.has_permit:
-            judge.strays.add(mount)
+            checker.strays.add(mount)
         mount.mount_by_hand()
-    judge.is_by_hand = False
+    checker.is_by_hand = False
 
 
 def _add_service_again(machine):

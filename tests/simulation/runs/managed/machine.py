@@ -14,8 +14,8 @@ from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.starts import CANCEL
 from polity_cli.units.supervisor.record import Record
+from tests.simulation.runs.managed.checker import MemberChecker
 from tests.simulation.runs.managed.disk_job import DiskJob
-from tests.simulation.runs.managed.judge import MemberJudge
 from tests.simulation.runs.managed.outside import Docker, Logind
 from tests.simulation.runs.managed.program import Program
 from tests.simulation.runs.managed.units import REQUIRED, STACK, TEXTS, WITH_SESSION, is_present
@@ -113,11 +113,11 @@ class Machine:
         self.supervisor = self.systemd.add_service(self.service.supervisor)
         self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
         self.supervisor.stop_post = self._last_resort
-        self.judge = MemberJudge(self._world, self)
+        self.checker = MemberChecker(self._world, self)
         self.disk_job = DiskJob(self._world, self)
         self.logind = Logind(self.systemd, self._on_change)
         self.docker = Docker(self.systemd, self._on_change)
-        self.systemd.on_change += [self._on_change, self.judge.on_change]
+        self.systemd.on_change += [self._on_change, self.checker.on_change]
         if self._revives_container:
             # Only a manual lock has outlasted the boot. Otherwise the container is a stray.
             self.has_work = self.fence == "manual"
@@ -180,7 +180,7 @@ class Machine:
         if words[1] == "stop" and not is_cancellation:
             self._note_stop()
         elif words[1] == "start":
-            self.judge.on_start_by_supervisor(self.systemd.units[words[-1]])
+            self.checker.on_start_by_supervisor(self.systemd.units[words[-1]])
         answer = self.docker.run(*words[1:]) if words[0] == "docker" else self.systemd.run(*words)
         self._sleep_until(self._net.now_s + way_s)
         return answer
@@ -210,7 +210,7 @@ class Machine:
 
     def on_permit(self):
         if not self.has_permit:
-            self.judge.on_permit()
+            self.checker.on_permit()
         if self.has_work:
             self._world.on_carry_on(self)
         self.was_restarted = False
@@ -234,7 +234,7 @@ class Machine:
             self.has_work = False
             self._gone_s = self._net.now_s
             self._world.environment.tell(self.node, "the work is gone")
-        elif is_present(unit) and not self.has_work and unit not in self.judge.strays:
+        elif is_present(unit) and not self.has_work and unit not in self.checker.strays:
             self.has_work = True
             self._is_stopping = False
             self._world.environment.tell(self.node, "the work starts")

@@ -97,9 +97,9 @@ def _listen_in(patch, here):
             here().on_permit()
 
     before(files, "replace", on_file)
-    before(Reporter, "_send", lambda reporter: here().judge.on_report(reporter._work))
+    before(Reporter, "_send", lambda reporter: here().checker.on_report(reporter._work))
     before(WorkLock, "release", lambda *_: here().on_lock_release())
-    before(HeldRole, "release", lambda _, reason, **__: here().judge.on_releasing(reason))
+    before(HeldRole, "release", lambda _, reason, **__: here().checker.on_releasing(reason))
 
 
 def _replace_in_units(patch, shipped, stand_in):

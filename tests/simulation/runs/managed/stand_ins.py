@@ -61,7 +61,7 @@ class Control:
         machine.stored_units = tuple(change.previous_supervisor_command.units)
         machine.write_units()
         lease_s = machine.job.bounds.lease_s
-        machine.judge.on_reload(lease_s)
+        machine.checker.on_reload(lease_s)
         self.orders.submit(Replace(("polity",), 1.2, lease_s, fence=machine.fence))
 
     def stop_cause(self):
@@ -125,7 +125,7 @@ class Checker:
         machine = self._machine
         has_passed = all(service.answers for service in machine.services)
         failure = "" if has_passed else f"no answer at {machine.systemd.now():.3f} s"
-        machine.judge.on_check(failure)
+        machine.checker.on_check(failure)
         self.unread.append(failure)
         machine.program.waker.wake()
         machine.systemd.call_later(self._interval_s, self._check)

@@ -8,6 +8,6 @@ C2  If the service has to stay down, `polity status` shows the reason, and the s
     operator removes that reason.
 C3  A command exits with status 0 only if its promise holds. Without a fault, it has the expected exit status.
 
-The safety checks of `managed_services.py` and `tests/judges/runs.py` stay on. `tests/mirror/` simulates
+The safety checks of `managed_services.py` and `tests/checkers/runs.py` stay on. `tests/mirror/` simulates
 mirrored disks.
 """

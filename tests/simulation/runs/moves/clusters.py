@@ -8,8 +8,8 @@ from typing import NamedTuple
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run import disk_pins
 from polity_cli.run.job import Bounds
-from tests.judges.operation import Violation
-from tests.judges.runs import judge_runs
+from tests.checkers.operation import Violation
+from tests.checkers.runs import check_runs
 from tests.simulation.runs.managed.units import Habits
 from tests.simulation.runs.managed_services import Script, ServiceSimulation
 from tests.simulation.runs.moves.commands import CommandLine, load_commands
@@ -195,7 +195,7 @@ class MoveSimulation(Simulation):
         return found
 
     def _tenure(self, name):
-        return self._judge_of_takeovers.newest(name)
+        return self._takeover_checker.newest(name)
 
 
 class SupervisedService(MoveSimulation, ServiceSimulation):
@@ -290,7 +290,7 @@ class RunService(MoveSimulation):
 
     def _finish(self):
         super()._finish()
-        judge_runs(self.events)
+        check_runs(self.events)
 
 
 def play(scenario, outage=None):

@@ -3,7 +3,7 @@
 from itertools import product
 from math import inf
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.moves.clusters import Outage, play
 from tests.simulation.runs.moves.scenarios import NODES, SCENARIOS
 

@@ -7,7 +7,7 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.maintenance import pin, pin_cases
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.run import takeover
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.simulation.runs.moves.clusters import Outage, play
 from tests.simulation.runs.moves.scenarios import SCENARIOS
 from tests.simulation.runs.moves.sweep import all_outages, violations

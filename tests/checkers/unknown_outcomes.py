@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.consensus.operation import Purpose
-from tests.judges.operation import Operation, Undecided, Violation
-from tests.judges.terms import MIDDLE, Term
+from tests.checkers.operation import Operation, Undecided, Violation
+from tests.checkers.terms import MIDDLE, Term
 
 
 class Kind(NamedTuple):

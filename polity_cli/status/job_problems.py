@@ -14,9 +14,9 @@ from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S, SlotOutcome, SlotRun, pause_of, slot_time
-from polity_cli.status.jobs_with_services import judge_placement, miss_by_service
+from polity_cli.status.jobs_with_services import evaluate_placement, miss_by_service
 from polity_cli.status.kinds import ProblemKind
-from polity_cli.status.schedules import ReportedSchedule, judge_schedules, judge_zones, schedules_of
+from polity_cli.status.schedules import ReportedSchedule, evaluate_schedules, evaluate_zones, schedules_of
 from polity_cli.status.work import JobState, Level, Problem, Reported, RoleFacts, ScheduledJob
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport, Origin
@@ -24,7 +24,7 @@ from polity_cli.wire.report import NodeReport, Origin
 _FAILURES = JobState.FAILED, JobState.CUT_OFF
 
 
-def judge_job(
+def evaluate_job(
     facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport], *, is_time_known: bool
 ) -> tuple[ScheduledJob, list[Problem]]:
     """Return a job's row of the status, and its problems. Unless `is_time_known`, no job counts as late."""
@@ -33,8 +33,8 @@ def judge_job(
     state, problems = _verdict(facts, schedules, late)
     job = _row(facts, state, schedules, now_s)
     problems += _ended_children(facts)
-    problems += judge_placement(facts, reports)
-    problems += judge_schedules(facts, schedules, now_s)
+    problems += evaluate_placement(facts, reports)
+    problems += evaluate_schedules(facts, schedules, now_s)
     with_job = [found for found in facts.reported if found.node in job.nodes]
     problems += _unfit_nodes(facts.role, with_job)
     problems += _too_few_nodes(facts, with_job)
@@ -53,7 +53,7 @@ def _verdict(
         is_overrun = late.kind == ProblemKind.OVERRUN
         return (JobState.OVERRUN if is_overrun else JobState.MISSED), [late]
     state = _state_of(facts, seat.runs[0]) if seat.runs else JobState.UNKNOWN
-    unreadable = list(judge_zones(facts, schedules))
+    unreadable = list(evaluate_zones(facts, schedules))
     if unreadable and state == JobState.DONE:
         return JobState.UNKNOWN, failed + unreadable
     return state, failed + unreadable

@@ -30,7 +30,7 @@ _PROLONGED_S = 30.0
 """A replacement adds less than this to a simulated lease, apart from the growth of that lease."""
 
 
-class MemberJudge:
+class MemberChecker:
     def __init__(self, world, machine):
         self.strays = set()
         """The disks that a person has mounted without the permit."""

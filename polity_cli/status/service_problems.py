@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.status import service_hints
-from polity_cli.status.judge_holders import row_of, stuck_holders
-from polity_cli.status.judge_nodes import duration
+from polity_cli.status.holder_problems import row_of, stuck_holders
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.node_problems import duration
 from polity_cli.status.service_state import ServiceCase
 from polity_cli.status.work import Level, Problem, RoleFacts, Service, ServiceState
 from polity_cli.view.progress import ProgressState, progress_of_report
@@ -15,7 +15,7 @@ from polity_cli.view.role_uses import HAND_OVER_S
 from polity_cli.wire.report import LONGEST_START_S
 
 
-def judge_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
+def evaluate_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
     """Return the row of a service, and its problems."""
     case = ServiceCase(facts, now_s)
     row = row_of(facts, case.state)

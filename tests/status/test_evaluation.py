@@ -6,8 +6,8 @@ from polity_cli.consensus.tenure import leased_claim
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.run import reasons
 from polity_cli.run.slots.runs import SlotOutcome
+from polity_cli.status.evaluation import VoterHealth
 from polity_cli.status.idle import IdleCause
-from polity_cli.status.judge import VoterHealth
 from polity_cli.status.work import Level, RoleFacts
 from tests.status.facts import (
     NIGHTLY,
@@ -16,9 +16,9 @@ from tests.status.facts import (
     YESTERDAY,
     crashes,
     ended,
+    evaluate,
     held,
     job,
-    judge,
     seat,
     service,
     vacated,
@@ -61,7 +61,7 @@ SERVICES = {
 
 @pytest.mark.parametrize(("state", "facts"), SERVICES.values(), ids=SERVICES)
 def test_the_state_of_a_service(state, facts):
-    work = judge([facts], NOW)
+    work = evaluate([facts], NOW)
     assert work.services[0].state == state
     assert kinds(work, Level.ERROR) == [state] * (state in ("down", "idle", "crashing"))
     assert kinds(work, Level.WARNING) == []
@@ -97,7 +97,7 @@ JOBS = {
 
 @pytest.mark.parametrize(("state", "facts", "now_s"), JOBS.values(), ids=JOBS)
 def test_the_state_of_a_job(state, facts, now_s):
-    work = judge([facts], now_s)
+    work = evaluate([facts], now_s)
     assert work.jobs[0].state == state
     assert kinds(work, Level.ERROR) == [state] * (state not in ("done", "running", "unknown"))
     assert kinds(work, Level.WARNING) == []
@@ -120,18 +120,20 @@ WARNINGS = {
 
 @pytest.mark.parametrize(("warnings", "facts"), WARNINGS.values(), ids=WARNINGS)
 def test_warnings(warnings, facts):
-    work = judge([facts], NOW)
+    work = evaluate([facts], NOW)
     assert (kinds(work, Level.ERROR), kinds(work, Level.WARNING)) == ([], warnings)
 
 
 @pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])
 def test_a_quorum_with_nothing_to_spare_is_a_warning(voters, spare):
-    assert kinds(judge([], NOW, VoterHealth(voters, spare, "")), Level.WARNING) == ["no_spare"] * (not spare)
+    assert kinds(evaluate([], NOW, VoterHealth(voters, spare, "")), Level.WARNING) == ["no_spare"] * (
+        not spare
+    )
 
 
 def test_a_service_works_while_one_of_its_seats_does():
     seats = [seat(held("db1")), seat(held("db2"), ended(1, 500))]
-    work = judge([RoleFacts("web", RoleUse(Kind.SERVICE, 3), seats, [])], NOW)
+    work = evaluate([RoleFacts("web", RoleUse(Kind.SERVICE, 3), seats, [])], NOW)
     assert [problem.text for problem in work.problems] == [
         "web has no standby; 1 of its 3 instances are running"
     ]
@@ -170,7 +172,7 @@ def test_a_service_works_while_one_of_its_seats_does():
     ],
 )
 def test_an_error_names_its_cause_and_what_helps(facts, text, hint):
-    (problem,) = judge([facts], NOW).problems
+    (problem,) = evaluate([facts], NOW).problems
     assert problem.text.startswith(text)
     assert hint in problem.hint
     assert "polity elect" not in problem.hint
@@ -178,23 +180,25 @@ def test_an_error_names_its_cause_and_what_helps(facts, text, hint):
 
 def test_errors_come_first_and_make_the_headline():
     alone, broken = service(held("db1"), waiting=[]), [job(code=1, role=f"j{n}") for n in range(5)]
-    work = judge([alone, *broken], NOW)
+    work = evaluate([alone, *broken], NOW)
     assert (work.level, work.problems[-1].level) == (Level.ERROR, Level.WARNING)
     assert work.headline == "Work is not being done: j0, j1, j2 and 2 more"
-    assert judge([alone, job()], NOW).headline == "All work is being done: 1 service and 1 job; 1 warning"
-    assert judge([], NOW).headline == "No service or job is known"
+    assert evaluate([alone, job()], NOW).headline == "All work is being done: 1 service and 1 job; 1 warning"
+    assert evaluate([], NOW).headline == "No service or job is known"
 
 
 @pytest.mark.parametrize(("ago_s", "warnings"), [(9, []), (10, ["vacant_seat"])])
 def test_a_seat_that_stays_vacant_beside_a_standby_is_a_warning(ago_s, warnings):
     seats = [*service(held("db1")).seats, *service(held("db2"), vacated(STOPPED, ago_s)).seats]
     facts = RoleFacts("web", RoleUse(Kind.SERVICE, 2), seats, ["db3"])
-    assert kinds(judge([facts], NOW), Level.WARNING) == warnings
+    assert kinds(evaluate([facts], NOW), Level.WARNING) == warnings
 
 
 @pytest.mark.parametrize(("idle", "recalls"), [(None, False), (IdleCause.LEASE_OVER, True)])
 def test_a_missed_slot_advises_no_recall_of_a_command_that_works(idle, recalls):
     facts = job(slot=YESTERDAY)
     tenure = facts.seats[0].tenure.filled_by("db1", leased_claim(bytes(8)))
-    work = judge([facts._replace(seats=[facts.seats[0]._replace(tenure=tenure, idle=idle)])], SLOT_AT + 300)
+    work = evaluate(
+        [facts._replace(seats=[facts.seats[0]._replace(tenure=tenure, idle=idle)])], SLOT_AT + 300
+    )
     assert (work.problems[0].kind, "polity recall" in work.problems[0].hint) == ("missed", recalls)

@@ -27,7 +27,9 @@ def _as_pinned(facts: RoleFacts, seat: SeatFacts) -> SeatFacts:
     return seat._replace(left_on=node, idle=None)
 
 
-def judge_supervisors(facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
+def evaluate_supervisors(
+    facts: RoleFacts, now_s: float, reports: Mapping[str, NodeReport]
+) -> Iterator[Problem]:
     """Yield the problems with the pins of a service, and with its supervisor on each node."""
     for seat in facts.seats:
         yield from _long_pin(facts.role, seat, now_s)

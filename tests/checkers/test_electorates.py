@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.judges.electorates import Seen, judge_electorates, seen
-from tests.judges.operation import Violation
+from tests.checkers.electorates import Seen, check_electorates, seen
+from tests.checkers.operation import Violation
 
 
 def shown(epoch: int, voters: str, started: float = 0.0) -> Seen:
@@ -17,7 +17,7 @@ def changed(epoch: int, started: float, ended: float) -> Seen:
 
 
 def test_records_may_be_reported_late_and_with_gaps():
-    judge_electorates(
+    check_electorates(
         [
             shown(1, "abc", 50.0),
             shown(2, "abcd"),
@@ -45,7 +45,7 @@ def test_records_may_be_reported_late_and_with_gaps():
 )
 def test_a_bad_history_of_records_is_refused_for_the_right_reason(history, reason):
     with pytest.raises(Violation, match=reason):
-        judge_electorates(history)
+        check_electorates(history)
 
 
 def test_an_exit_code_that_is_no_answer_is_refused_and_a_failure_reports_nothing():

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from polity_cli.consensus.operation import Purpose, Verdict
-from tests.judges.cli_answers import operation
-from tests.judges.operation import Operation, Violation
+from tests.checkers.cli_answers import operation
+from tests.checkers.operation import Operation, Violation
 
 VOTES = {"yes": 3, "no": 0, "required": 3, "population": 5}
 

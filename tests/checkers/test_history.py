@@ -10,9 +10,9 @@ from hypothesis import event, given
 from hypothesis import strategies as st
 
 from polity_cli.consensus.operation import Purpose, Verdict
-from tests.judges.history import judge_roles, order_of
-from tests.judges.operation import Effect, Operation, Undecided, Violation
-from tests.judges.random_histories import has_an_order, random_history
+from tests.checkers.history import check_roles, order_of
+from tests.checkers.operation import Effect, Operation, Undecided, Violation
+from tests.checkers.random_histories import has_an_order, random_history
 
 
 def elect(
@@ -295,13 +295,13 @@ def test_with_claims_an_operation_is_distinguished_from_another_of_its_node():
 
 def test_roles_are_judged_each_by_itself():
     other = ONE._replace(role="backup", node="b", holder="b")
-    orders = judge_roles([ONE, other, TWO])
+    orders = check_roles([ONE, other, TWO])
     assert {role: [o.name for o in order] for role, order in orders.items()} == {
         "leader": ["E1", "R3"],
         "backup": ["E1"],
     }
     with pytest.raises(Violation) as refused:
-        judge_roles([ONE, TWO, other, query(5, 6, 0)._replace(role="backup")])
+        check_roles([ONE, TWO, other, query(5, 6, 0)._replace(role="backup")])
     assert refused.value.__notes__ == ["role 'backup', 2 operations"]
 
 
@@ -311,7 +311,7 @@ def test_a_search_that_takes_too_long_is_no_pass():
     with pytest.raises(Undecided):
         order_of(history, steps=1)
     with pytest.raises(Undecided):
-        judge_roles(history, steps=1)
+        check_roles(history, steps=1)
     assert not issubclass(Undecided, Violation)
 
 

@@ -37,7 +37,7 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
     return sorted(down - view.reports.keys())
 
 
-def judge_voters(voters: VoterHealth) -> Iterator[Problem]:
+def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
     """Yield a problem if the quorum has no voter to spare."""
     hint = voters.advice or "run `polity voters`"
     if voters.spare < 0 and voters.cannot_write:
@@ -52,7 +52,7 @@ def judge_voters(voters: VoterHealth) -> Iterator[Problem]:
         yield Problem(Level.WARNING, ProblemKind.NO_SPARE, None, text, hint)
 
 
-def judge_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
+def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
     """Yield what each of `_RULES` finds in each report, and the wrong clocks."""
     for node, report in reports.items():
         for rule in _RULES:

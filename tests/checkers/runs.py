@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.consensus.slot import is_after
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 
 INSTANT_S = 1.0
 """A busy machine may take this long to run the watchdog after the command woke up."""
@@ -108,7 +108,7 @@ def spans(events: Iterable[Event]) -> list[Span]:
     found: dict[str, Span] = {}
     for event in events:
         if event.kind in ("wrote", "refused"):
-            continue  # the guard may outlive the command that called it; see `_judge_writes`
+            continue  # the guard may outlive the command that called it; see `_evaluate_writes`
         before = found.get(event.run)
         if before is None:
             found[event.run] = Span(event.role, event.term, event.node, event.run, event.slot, (event.at,))
@@ -119,7 +119,7 @@ def spans(events: Iterable[Event]) -> list[Span]:
     return sorted(found.values(), key=lambda span: span.began)
 
 
-def judge_runs(
+def check_runs(
     events: Sequence[Event], pauses: Sequence[Pause] = (), *, instant_s: float = INSTANT_S
 ) -> Verdict:
     """How much was judged; raises Violation if a rule is broken. `events` are in the order of writing."""
@@ -130,10 +130,10 @@ def judge_runs(
     for role, mine in of_roles.items():
         try:
             runs = spans(mine)
-            excused += _judge_overlaps(runs, pauses, instant_s)
-            _judge_terms(runs)
-            _judge_writes(mine)
-            _judge_slots(runs)
+            excused += _evaluate_overlaps(runs, pauses, instant_s)
+            _evaluate_terms(runs)
+            _evaluate_writes(mine)
+            _evaluate_slots(runs)
         except Violation as violation:
             violation.add_note(f"role {role!r}:\n" + "\n".join(f"    {span}" for span in spans(mine)))
             raise
@@ -143,13 +143,13 @@ def judge_runs(
     return Verdict(total, handovers, excused, kinds.count("wrote"), kinds.count("refused"))
 
 
-def _judge_terms(runs: Sequence[Span]) -> None:
+def _evaluate_terms(runs: Sequence[Span]) -> None:
     for one, other in pairwise(runs):
         if other.term <= one.term:
             raise Violation(f"R1: {other} began after {one}")
 
 
-def _judge_overlaps(runs: Sequence[Span], pauses: Sequence[Pause], instant_s: float) -> int:
+def _evaluate_overlaps(runs: Sequence[Span], pauses: Sequence[Pause], instant_s: float) -> int:
     excused = set()
     for number, later in enumerate(runs):
         for earlier in runs[:number]:
@@ -175,14 +175,14 @@ def _is_excused(earlier: Span, later: Span, pauses: Sequence[Pause], instant_s: 
     )
 
 
-def _judge_writes(events: Sequence[Event]) -> None:
+def _evaluate_writes(events: Sequence[Event]) -> None:
     wrote = [event for event in events if event.kind == "wrote"]
     for one, other in pairwise(wrote):
         if other.term < one.term:
             raise Violation(f"R3: accepted after a higher term: {other}, after {one}")
 
 
-def _judge_slots(runs: Sequence[Span]) -> None:
+def _evaluate_slots(runs: Sequence[Span]) -> None:
     newest: Span | None = None
     for span in (run for run in runs if run.slot):
         if newest is not None and not is_after(span.slot, newest.slot):

@@ -4,8 +4,8 @@ import pytest
 
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
-from tests.judges.answers import JUDGED_ELSEWHERE, fields_of, judge_answer
-from tests.judges.operation import Violation
+from tests.checkers.answers import JUDGED_ELSEWHERE, check_answer, fields_of
+from tests.checkers.operation import Violation
 from tests.simulator.cluster import founded
 
 RECORD = founded(3)[1]
@@ -16,7 +16,7 @@ OTHER = Tenure(5, "n3", b"claim-t2", b"claim-t2", "", "", released=True)
 
 
 def test_every_field_has_a_judge():
-    judge_answer("T", TRUE, RECORD, {GIVEN})
+    check_answer("T", TRUE, RECORD, {GIVEN})
     assert {*fields_of(TRUE, RECORD, {GIVEN}), *JUDGED_ELSEWHERE} == set(Outcome._fields)
 
 
@@ -35,4 +35,4 @@ def test_every_field_has_a_judge():
 )
 def test_a_wrong_field_is_found(field, value):
     with pytest.raises(Violation, match=f"wrong {field}:"):
-        judge_answer("T", TRUE._replace(**{field: value}), RECORD, {GIVEN})
+        check_answer("T", TRUE._replace(**{field: value}), RECORD, {GIVEN})

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from random import Random
 
 from polity_cli.consensus.operation import Purpose, Verdict
-from tests.judges.operation import Effect, Operation
+from tests.checkers.operation import Effect, Operation
 
 Role = tuple[int, str | None, bytes]
 

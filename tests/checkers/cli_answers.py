@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from polity_cli.consensus.operation import Purpose, Verdict
-from tests.judges.operation import Operation, Violation
+from tests.checkers.operation import Operation, Violation
 from tests.support.shapes import mismatches
 
 _CODES = {

@@ -12,7 +12,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 
 JUDGED_ELSEWHERE = {"verdict", "previous_holder", "chosen"}
 """By `history.py`, and by the simulation's monitors."""
@@ -33,7 +33,7 @@ def fields_of(outcome: Outcome, electorate: Electorate, stored: Collection[Tenur
     }
 
 
-def judge_answer(name: str, outcome: Outcome, electorate: Electorate, stored: Collection[Tenure]) -> None:
+def check_answer(name: str, outcome: Outcome, electorate: Electorate, stored: Collection[Tenure]) -> None:
     """Raise Violation unless every field of the outcome is true."""
     if wrong := [field for field, is_true in fields_of(outcome, electorate, stored).items() if not is_true]:
         raise Violation(f"S3: {name} reports a wrong {' and '.join(wrong)}: {outcome!r}")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.judges.operation import Violation
-from tests.judges.runs import Event, Pause, judge_runs, read_events
+from tests.checkers.operation import Violation
+from tests.checkers.runs import Event, Pause, check_runs, read_events
 
 
 def ran(node: str, term: int, *at: float, role: str = "job", slot: str = "", run: str = "") -> list[Event]:
@@ -93,20 +93,20 @@ BAD: dict[str, tuple[list[Event], list[Pause], str]] = {
 
 @pytest.mark.parametrize("name", GOOD)
 def test_good_histories_pass(name):
-    judge_runs(*GOOD[name])
+    check_runs(*GOOD[name])
 
 
 @pytest.mark.parametrize("name", BAD)
 def test_bad_histories_are_refused_for_the_right_reason(name):
     events, pauses, why = BAD[name]
     with pytest.raises(Violation) as caught:
-        judge_runs(events, pauses)
+        check_runs(events, pauses)
     assert why in str(caught.value)
 
 
 def test_what_there_was_is_counted():
     events, pauses = GOOD["woken for an instant, and refused"]
-    verdict = judge_runs([*events, wrote("n2", 3, 5.0, run="n2-3-4")], pauses)
+    verdict = check_runs([*events, wrote("n2", 3, 5.0, run="n2-3-4")], pauses)
     assert tuple(verdict) == (2, 1, 1, 1, 1)
     assert str(verdict) == "2 runs, 1 handed over, 1 guarded writes, 1 refused, 1 excused"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from polity_cli.consensus.operation import Purpose, Verdict
-from tests.judges.operation import Effect, Operation, Violation
+from tests.checkers.operation import Effect, Operation, Violation
 
 NEVER = float("inf")
 

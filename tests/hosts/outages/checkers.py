@@ -45,7 +45,7 @@ def on_two_nodes(first: dict, second: dict) -> Iterator[str]:
             yield f"O1: {member} is on {' and '.join(having)}"
 
 
-def judge_step(results: list[Result], before: View, after: View) -> Iterator[str]:
+def check_step(results: list[Result], before: View, after: View) -> Iterator[str]:
     """`before` and `after` are at rest."""
     effective = [result for result in results if _may_have_acted(result, before, after)]
     crossed = filter(may_end_halfway, results) if len(results) > 1 else ()

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from tests.hosts.outages import judges
+from tests.hosts.outages import checkers
 from tests.hosts.outages.draws import draw_step, service_add
 from tests.hosts.outages.healing import remedies
 from tests.hosts.outages.promises import keeps_promise
@@ -53,8 +53,8 @@ MOVE = command("transfer", target="db2")
 
 def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
     both = {"db1": {WEB: 7}, "db2": {WEB: 8}}
-    assert claims(judges.on_two_nodes(both, both)) == "O1"
-    assert claims(judges.on_two_nodes(both, both | {"db1": {}})) == ""
+    assert claims(checkers.on_two_nodes(both, both)) == "O1"
+    assert claims(checkers.on_two_nodes(both, both | {"db1": {}})) == ""
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
 )
 def test_a_step_is_judged_by_its_contracts(exit_codes, after, expected):
     results = [Result(action, code, "", 1, after.machines) for action, code in exit_codes.items()]
-    assert claims(judges.judge_step(results, seen(), after)) == expected
+    assert claims(checkers.check_step(results, seen(), after)) == expected
 
 
 def at_home(home):
@@ -141,14 +141,14 @@ def test_a_removal_may_stop_what_was_adopted_a_moment_earlier():
     after = doctored(before, "db1", running={})
     actions = service_add(before, "db1", "web", LINE), command("service remove")
     results = [Result(action, 0, "", 1, after.machines) for action in actions]
-    assert claims(judges.judge_step(results, before, after)) == ""
-    assert claims(judges.judge_step(results[1:], before, after)) == "O2"
+    assert claims(checkers.check_step(results, before, after)) == ""
+    assert claims(checkers.check_step(results[1:], before, after)) == "O2"
 
 
 def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
     def verdict(after):
         result = Result(command("pause"), 3, "", 1, after.machines, is_repeated=True)
-        return claims(judges.judge_step([result], seen(), after))
+        return claims(checkers.check_step([result], seen(), after))
 
     assert [verdict(after) for after in (seen(), PAUSED, seen(paused="web"))] == ["", "", "O4"]
 
@@ -172,13 +172,13 @@ def test_a_repeated_command_may_refuse_only_if_nothing_is_half_done():
     ],
 )
 def test_the_status_is_compared_with_the_machines(view, expected):
-    assert claims(judges.unrest(view)) == expected
+    assert claims(checkers.unrest(view)) == expected
 
 
 def test_a_healing_follows_the_hint_and_misses_the_work():
     down = seen(on=None, state="down", problems=[DOWN])
     assert [str(action) for action in remedies(down)] == ["db2: systemctl start web"]
-    assert (claims(judges.missing_work(down)), claims(judges.missing_work(seen()))) == ("O6", "")
+    assert (claims(checkers.missing_work(down)), claims(checkers.missing_work(seen()))) == ("O6", "")
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ def test_a_healing_follows_the_hint_and_misses_the_work():
     ],
 )
 def test_a_service_with_an_eligible_node_must_return_without_a_hint(view, expected):
-    assert claims(judges.not_returned(view)) == expected
+    assert claims(checkers.not_returned(view)) == expected
 
 
 @pytest.mark.parametrize(
@@ -208,13 +208,13 @@ def test_a_service_with_an_eligible_node_must_return_without_a_hint(view, expect
 def test_only_a_planned_stop_requires_a_final_save(action, before, expected):
     after = seen(on="db2")
     results = [Result(action, 0, "", 1, after.machines)]
-    assert list(judges.planned_stops(results, before, after)) == expected
+    assert list(checkers.planned_stops(results, before, after)) == expected
 
 
 @pytest.mark.parametrize(("exit_code", "after", "expected"), [(0, seen(on="db2"), ""), (124, seen(), "O9")])
 def test_an_unhealthy_server_must_exit_in_time(exit_code, after, expected):
     result = Result(Action("hang", "db1", role="web", target=WEB), exit_code, "", 1, after.machines)
-    assert claims(judges.judge_step([result], seen(), after)) == expected
+    assert claims(checkers.check_step([result], seen(), after)) == expected
 
 
 @pytest.mark.parametrize(
@@ -223,12 +223,12 @@ def test_an_unhealthy_server_must_exit_in_time(exit_code, after, expected):
 def test_a_full_disk_must_be_an_error(problems, is_reported):
     fields = {"running": {MOUNT: 1}, "services": {"db": Line((MOUNT,))}, "is_disk_full": True}
     view = doctored(seen(problems=problems), "db3", **fields)
-    assert ("O9" not in claims(judges.unrest(view))) == is_reported
+    assert ("O9" not in claims(checkers.unrest(view))) == is_reported
 
 
 def test_a_traceback_is_found():
-    assert claims(judges.tracebacks({"db1": "up\nTraceback (most recent call last):\n"})) == "O7"
-    assert claims(judges.tracebacks({"db1": "up\n"})) == ""
+    assert claims(checkers.tracebacks({"db1": "up\nTraceback (most recent call last):\n"})) == "O7"
+    assert claims(checkers.tracebacks({"db1": "up\n"})) == ""
 
 
 def test_a_seed_and_a_record_give_the_same_step_again():
@@ -244,4 +244,4 @@ def test_a_seed_and_a_record_give_the_same_step_again():
 def test_add_must_report_a_resource_that_it_leaves_unmanaged(exit_code, output, is_found):
     view = doctored(seen(), "db1", services={}, guarded=frozenset())
     result = Result(service_add(view, "db1", "web", LINE), exit_code, output, 1, view.machines)
-    assert any(text.startswith("O10") for text in judges.judge_step([result], view, view)) == is_found
+    assert any(text.startswith("O10") for text in checkers.check_step([result], view, view)) == is_found

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 
 from polity_cli.consensus.names import as_seen
 from polity_cli.consensus.uses import Kind
-from polity_cli.status.judge_nodes import grouped
 from polity_cli.status.kinds import ProblemKind
+from polity_cli.status.node_problems import grouped
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import OptionValue, Origin, WorkReport, options_of
 

@@ -12,7 +12,7 @@ from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 
 
 def check_register(voter: str, before: Register, after: Register) -> None:

@@ -32,7 +32,7 @@ class UnitVerdict(NamedTuple):
     why: str = ""
 
 
-def judge_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) -> UnitVerdict | None:
+def evaluate_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) -> UnitVerdict | None:
     """Return how a named unit has ended, if it has. It should be starting or running since `since_s`.
 
     `refusal` is the error with which systemd has answered polity's latest start.
@@ -52,7 +52,7 @@ def judge_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) 
     if not is_down(state):
         return None
     if unit in snapshot.definition.services:
-        return judge_down_service(unit, snapshot)
+        return evaluate_down_service(unit, snapshot)
     return (
         UnitVerdict(UnitEnding.FAILED, unit, f"{unit} was unmounted")
         if has_been_up
@@ -60,7 +60,7 @@ def judge_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) 
     )
 
 
-def judge_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | None:
+def evaluate_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | None:
     """Return why a service is down. One that ends by itself is not down, but waits for its restart."""
     state = snapshot.states[unit]
     needed = snapshot.failed_needs.get(unit)

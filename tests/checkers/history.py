@@ -33,9 +33,9 @@ from polity_cli.consensus.ballot import ID_BYTES, Ballot
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
-from tests.judges.operation import Effect, Operation, Undecided, Violation
-from tests.judges.terms import terms_of
-from tests.judges.unknown_outcomes import find_makers
+from tests.checkers.operation import Effect, Operation, Undecided, Violation
+from tests.checkers.terms import terms_of
+from tests.checkers.unknown_outcomes import find_makers
 
 _ENDING = (Verdict.RECALLED, Verdict.TRANSFERRED)
 
@@ -66,7 +66,7 @@ def order_of(
     return order
 
 
-def judge_roles(history: Iterable[Operation], *, steps: int = STEPS) -> dict[str, list[Operation]]:
+def check_roles(history: Iterable[Operation], *, steps: int = STEPS) -> dict[str, list[Operation]]:
     """An order for each role. Roles are independent, so each has an order of its own.
 
     Raises Violation and Undecided, with the role in a note.
@@ -117,7 +117,7 @@ class Entry(NamedTuple):
         )
 
 
-def _judge_slots(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
+def _evaluate_slots(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
     """Raise Violation if a slot was taken twice or out of order, or was reported as taken and was not.
 
     In simulations slots are numbers.
@@ -150,7 +150,7 @@ def _judge_slots(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> N
             )
 
 
-def _judge_uses(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
+def _evaluate_uses(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -> None:
     """Raise Violation if an operation says that it has used a slot and has not, or the other way round.
 
     One that found its tenure over says neither.
@@ -201,7 +201,7 @@ def _skipped(chosen: Mapping[Ballot, Tenure]) -> set[int]:
     return skipped
 
 
-def judge(
+def evaluate(
     history: Sequence[Entry], chosen: Mapping[Ballot, Tenure], voted: Iterable[tuple[Ballot, Tenure]] = ()
 ) -> None:
     """Raise Violation unless the history of one role is linearizable, and fits what was `chosen`.
@@ -209,8 +209,8 @@ def judge(
     `voted` is what any voter has accepted.
     """
     claims = {tenure.claim for tenure in chosen.values()}
-    _judge_slots(history, chosen)
-    _judge_uses(history, chosen)
+    _evaluate_slots(history, chosen)
+    _evaluate_uses(history, chosen)
     history = [entry for entry in history if entry.order.purpose is not Purpose.USE]
     for entry in history:
         no_quorum = entry.outcome is not None and entry.outcome.verdict is Verdict.NO_QUORUM

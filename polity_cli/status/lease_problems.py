@@ -13,7 +13,7 @@ _CALM_S = 1800
 """The warning lasts this long after the latest loss: longer than a notification waits by default."""
 
 
-def judge_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
+def evaluate_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
     """Warn of repeated losses. Seats count separately, because one fault may hit all of them."""
     seat = max(facts.seats, key=lambda seat: len(_recent_losses(seat, now_s)))
     losses = _recent_losses(seat, now_s)

@@ -12,17 +12,23 @@ from collections.abc import Collection, Iterable, Mapping
 
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.uses import Kind
+from polity_cli.status.definition_problems import with_differences
 from polity_cli.status.evidence import with_view
-from polity_cli.status.judge_definitions import with_differences
-from polity_cli.status.judge_holders import row_of, stuck_holders
-from polity_cli.status.judge_jobs import judge_job
-from polity_cli.status.judge_leases import judge_leases
-from polity_cli.status.judge_maintenance import long_drains, long_pauses, maintenance_rows, pauses_of
-from polity_cli.status.judge_mirrors import with_mirror
-from polity_cli.status.judge_nodes import VoterHealth, down_nodes, is_time_known, judge_nodes, judge_voters
-from polity_cli.status.judge_services import judge_service
-from polity_cli.status.judge_supervisors import judge_supervisors, with_pins
+from polity_cli.status.holder_problems import row_of, stuck_holders
+from polity_cli.status.job_problems import evaluate_job
+from polity_cli.status.lease_problems import evaluate_leases
+from polity_cli.status.maintenance_problems import long_drains, long_pauses, maintenance_rows, pauses_of
+from polity_cli.status.mirror_problems import with_mirror
+from polity_cli.status.node_problems import (
+    VoterHealth,
+    down_nodes,
+    evaluate_nodes,
+    evaluate_voters,
+    is_time_known,
+)
+from polity_cli.status.service_problems import evaluate_service
 from polity_cli.status.setup_problems import find_setup_problems
+from polity_cli.status.supervisor_problems import evaluate_supervisors, with_pins
 from polity_cli.status.work import (
     JobState,
     Level,
@@ -38,7 +44,7 @@ from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
 
-def judge(
+def evaluate(
     roles: Iterable[RoleFacts],
     view: View,
     now_s: float,
@@ -57,9 +63,9 @@ def judge(
     problems: list[Problem] = []
     for facts in roles:
         problems += with_differences(facts, table.add(facts))
-    problems += judge_nodes(reports, now_s)
+    problems += evaluate_nodes(reports, now_s)
     if voters is not None:
-        problems += judge_voters(voters)
+        problems += evaluate_voters(voters)
     problems += find_setup_problems(reports)
     problems += long_drains(drains, now_s)
     problems += long_pauses(pauses, now_s)
@@ -100,15 +106,15 @@ class _RoleTable:
         return self._add_other(facts)
 
     def _add_service(self, facts: RoleFacts) -> list[Problem]:
-        row, problems = judge_service(with_pins(facts), self._now_s)
+        row, problems = evaluate_service(with_pins(facts), self._now_s)
         self.services.append(row)
-        problems += judge_supervisors(facts, self._now_s, self._reports)
-        problems += judge_leases(facts, self._now_s)
+        problems += evaluate_supervisors(facts, self._now_s, self._reports)
+        problems += evaluate_leases(facts, self._now_s)
         return with_mirror(facts, row, problems)
 
     def _add_job(self, facts: RoleFacts) -> list[Problem]:
         facts = facts._replace(may_be_elsewhere=bool(self._silent))
-        row, problems = judge_job(facts, self._now_s, self._reports, is_time_known=self._is_time_known)
+        row, problems = evaluate_job(facts, self._now_s, self._reports, is_time_known=self._is_time_known)
         self.jobs.append(row)
         if row.state != JobState.CUT_OFF:  # that has its own words for a holder that is gone
             problems += stuck_holders(facts)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from tests.judges.operation import Violation
+from tests.checkers.operation import Violation
 from tests.support.shapes import mismatches
 
 
@@ -55,7 +55,7 @@ def seen(
     return report._replace(changed=data["outcome"] == "changed")
 
 
-def judge_electorates(history: Iterable[Seen]) -> None:
+def check_electorates(history: Iterable[Seen]) -> None:
     """Raise Violation unless all reports fit one history."""
     reports = sorted(history, key=lambda one: one.started)
     voters: dict[int, Seen] = {}
