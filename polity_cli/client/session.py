@@ -203,9 +203,9 @@ class Session:
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
 
-    def spare_serf(self) -> None:
+    def avoid_serf(self) -> None:
         """Disable the Serf fallback while the agent is available, because Serf queries load every node."""
-        self._network.spares_serf = True
+        self._network.avoids_serf = True
 
     def suppress_hook_checks(self) -> None:
         """Stop hooks from checking the voter list, because the caller is about to change it."""

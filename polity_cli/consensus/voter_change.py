@@ -39,7 +39,7 @@ class VoterChange(NamedTuple):
         return new
 
 
-def can_spare_any(voter_set: VoterSet, nodes: frozenset[str]) -> bool:
+def can_remove_any(voter_set: VoterSet, nodes: frozenset[str]) -> bool:
     """Return whether one of these nodes can be removed without reducing the failure tolerance."""
     return VoterChange(remove=nodes, keeps_tolerance=True).applied_to(voter_set) != voter_set
 

@@ -13,7 +13,7 @@ from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import PolityError
-from polity_cli.membership.fault_tolerance import way_to_spare
+from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -81,7 +81,7 @@ def check_electorate(
     spares = spares_in(members, electorate)
     tagged = {m.name for m in members if m.is_live_voter} - spares
     present = roll_call(session, Deadline(_TIMEOUT_S))
-    has_quorum = _spare(electorate, present) >= 0
+    has_quorum = _quorum_margin(electorate, present) >= 0
     rolled_back = session.rolled_back
     reports = read_reports(session, {*present, node}, roles=())
     faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
@@ -148,15 +148,15 @@ def _answering(electorate: Electorate, present: Present) -> int:
     return sum(e.node in present and present[e.node].voter == e.voter for e in voters)
 
 
-def _spare(electorate: Electorate, present: Present) -> int:
+def _quorum_margin(electorate: Electorate, present: Present) -> int:
     return _answering(electorate, present) - electorate.current.q
 
 
 def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str, str]) -> Finding:
-    voter_set, answering, spare = (
+    voter_set, answering, quorum_margin = (
         electorate.current,
         _answering(electorate, present),
-        _spare(electorate, present),
+        _quorum_margin(electorate, present),
     )
     text = f"{answering} of {voter_set.n} voters answer, the quorum is {voter_set.q}"
     silent = ", ".join(
@@ -171,15 +171,15 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
         )
     elif silent:
         text += f", no answer from {silent}"
-    if spare > 0:
-        return Finding("quorum", OK, f"{text}: {spare} may still fail")
+    if quorum_margin > 0:
+        return Finding("quorum", OK, f"{text}: {quorum_margin} may still fail")
     unwritable = sorted(e.node for e in voter_set.voters if status.get(e.node) == "cannot write")
     steps = [f"free disk space or repair the disk on {', '.join(unwritable)}"] if unwritable else []
     has_silent = answering + len(unwritable) < voter_set.n
     if has_silent:
         steps.append("bring the unreachable voters back")
     advice = ", and ".join(steps)
-    if spare < 0:
+    if quorum_margin < 0:
         return Finding(
             "quorum",
             FAIL,
@@ -189,7 +189,7 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
     if has_silent:
         advice += "; if a node is permanently gone, run `polity voters remove NODE`"
     if answering == voter_set.n:
-        advice = way_to_spare(voter_set)
+        advice = fault_tolerance_hint(voter_set)
     return Finding("quorum", WARN, f"{text}: none of them may fail", advice)
 
 

@@ -198,8 +198,8 @@ class Server:
 
 def _max_clients() -> int:
     """Return how many connections may be open, so that the voter never runs out of descriptors."""
-    spare = resource.getrlimit(resource.RLIMIT_NOFILE)[0] - _RESERVED_DESCRIPTORS
-    return min(_MAX_CLIENTS, max(_MIN_CLIENTS, spare // 4))
+    available = resource.getrlimit(resource.RLIMIT_NOFILE)[0] - _RESERVED_DESCRIPTORS
+    return min(_MAX_CLIENTS, max(_MIN_CLIENTS, available // 4))
 
 
 def _is_complete(head: bytes) -> bool:

@@ -13,9 +13,9 @@ def summary(found: VoterList) -> dict[str, object]:
         "epoch": found.electorate.epoch,
         "quorum": found.quorum,
         "population": found.population,
-        "may_fail": max(0, found.spare),
+        "may_fail": max(0, found.quorum_margin),
         "may_fail_at_most": found.may_fail,
-        "has_quorum": found.spare >= 0,
+        "has_quorum": found.quorum_margin >= 0,
         "is_changing": found.electorate.is_joint,
         "rule": str(found.electorate.current.rule),
         "voters": [row._asdict() for row in found.voters],
@@ -26,7 +26,7 @@ def summary(found: VoterList) -> dict[str, object]:
 
 def advice_on_voters(voter_list: VoterList) -> str:
     """What to do about voters that are silent, not enrolled or damaged, and about a change under way."""
-    spare = voter_list.spare
+    quorum_margin = voter_list.quorum_margin
     listed = {row.node: row for row in voter_list.voters if row.enrolled}
     node_of = {row.voter: row.node for row in listed.values()}
     others = [row for row in voter_list.voters if not row.enrolled and not row.set_back]
@@ -62,14 +62,14 @@ def advice_on_voters(voter_list: VoterList) -> str:
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"
-        if spare < 0:
+        if quorum_margin < 0:
             remedy = "and too few voters remain for a quorum, see `polity voters rescue --help`"
         parts.append(
             f"{', '.join(replaced)}: the ledger has been replaced, so its vote does not count. If the "
             f"original was moved, move it back; if it is lost, {remedy}. Never restore a ledger from a "
             "backup."
         )
-    if new and spare >= 0:
+    if new and quorum_margin >= 0:
         parts.append(
             f"{', '.join(new)}: not on the voter list. Run `polity voters sync` to add all reachable "
             "nodes that are set up as voters."
@@ -78,8 +78,8 @@ def advice_on_voters(voter_list: VoterList) -> str:
         parts.append(
             f"{', '.join(silent)}: alive in Serf, but polity does not answer. Run `polity doctor` there."
         )
-    if gone and spare <= 0:
-        parts.append(_advice_on_gone(gone, has_quorum=spare == 0))
+    if gone and quorum_margin <= 0:
+        parts.append(_advice_on_gone(gone, has_quorum=quorum_margin == 0))
     return " ".join(parts) or advice(voter_list.electorate)
 
 

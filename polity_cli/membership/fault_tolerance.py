@@ -10,11 +10,11 @@ def advice(electorate: Electorate) -> str:
         return ""
     return (
         "No voter may fail: while any one is down, the cluster has no quorum. To tolerate a failure, "
-        f"{way_to_spare(voter_set)}."
+        f"{fault_tolerance_hint(voter_set)}."
     )
 
 
-def way_to_spare(voter_set: VoterSet) -> str:
+def fault_tolerance_hint(voter_set: VoterSet) -> str:
     """What to do so that one of these voters may fail."""
     if voter_set.n < 3:
         return "run 3 voters or more"

@@ -23,7 +23,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.voter_change import VoterChange, can_spare_any
+from polity_cli.consensus.voter_change import VoterChange, can_remove_any
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.change import error_of_change
@@ -135,8 +135,10 @@ def _turn(session: Session, facts: VoterFacts) -> int:
 def _plan(
     session: Session, facts: VoterFacts, found: VoterList, limits: ReconcileSettings, deadline: Deadline
 ) -> VoterChange | None:
-    if found.spare < 0:  # repeating queries until a quorum answers would keep busy hooks behind
-        logger.warning("not changing the voter list until %d more of the voters are reachable", -found.spare)
+    if found.quorum_margin < 0:  # repeating queries until a quorum answers would keep busy hooks behind
+        logger.warning(
+            "not changing the voter list until %d more of the voters are reachable", -found.quorum_margin
+        )
         return None
     change = verified_change(session, facts, found, limits, deadline)
     if change is not None:
@@ -205,7 +207,7 @@ def reconcile_until_settled(
             for node, absence in observe(session, electorate, state_dir, time()).absent.items()
             if absence.status == MemberStatus.LEFT and absence.seconds < limits.leave_grace_s
         )
-        return can_spare_any(electorate.goal, may_return)
+        return can_remove_any(electorate.goal, may_return)
 
     def own_polity() -> bytes:
         return me.polity if (me := own_voter.identity(session)) else b""

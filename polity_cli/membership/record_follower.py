@@ -61,6 +61,6 @@ class RecordFollower:
         self._is_due.clear()
         with self._client.session(self._stop) as session:
             if not may_query or not any(node.is_live_voter for node in session.members()):
-                session.spare_serf()
+                session.avoid_serf()
             fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
         self._on_learned()

@@ -69,7 +69,7 @@ class VoterList(NamedTuple):
     spares: tuple[str, ...] = ()
 
     @property
-    def spare(self) -> int:
+    def quorum_margin(self) -> int:
         """How many more voters answer and can write than a quorum needs; negative if too few do."""
         present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}
         return min(voter_set.count(present) - voter_set.q for voter_set in self.electorate.voter_sets)
@@ -328,9 +328,13 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
     alive = sum(
         row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault for row in found.voters
     )
-    while found.spare < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set():
+    while (
+        found.quorum_margin < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set()
+    ):
         again = voter_list(session, deadline=deadline, awaited=nodes)
-        found = max(again, found, key=lambda each: each.spare)  # the deadline may have cut the last one short
+        found = max(
+            again, found, key=lambda each: each.quorum_margin
+        )  # the deadline may have cut the last one short
     return found
 
 

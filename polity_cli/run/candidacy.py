@@ -150,9 +150,9 @@ class Candidacy:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
         if job.role not in self._watches or self._watches[job.role].term != held.term:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
-            if _may_spare_slot(job, held):
+            if _may_leave_slot_free(job, held):
                 return LeaseVerdict.UNKNOWN  # most holders use their slot in a moment
-        if _may_take_over(job, held) or (_may_spare_slot(job, held) and not job.wait):
+        if _may_take_over(job, held) or (_may_leave_slot_free(job, held) and not job.wait):
             return self._watches[job.role].evaluate(session, job.role, held, Deadline(job.query_timeout_s))
         return LeaseVerdict.STAYS
 
@@ -162,7 +162,7 @@ class Candidacy:
         A non-waiting block normally gives up, because a later block takes over once the lease expires. It has
         to keep checking only if the holder died before it recorded a lease.
         """
-        if not job.is_block or job.wait or _may_spare_slot(job, held):
+        if not job.is_block or job.wait or _may_leave_slot_free(job, held):
             return True
         return not (seems_alive(session, held.holder) or self._watches[job.role].has_seen_lease)
 
@@ -222,7 +222,7 @@ def _may_take_over(job: Job, held: Tenure) -> bool:
     return job.takes_over and held.is_of_a_run
 
 
-def _may_spare_slot(job: Job, held: Tenure) -> bool:
+def _may_leave_slot_free(job: Job, held: Tenure) -> bool:
     """Return whether the holder has used no slot yet, and so may leave this job's slot free."""
     return bool(job.slot) and held.slot == held.after_slot and not held.is_paused
 

@@ -50,7 +50,7 @@ class HeldRole(NamedTuple):
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
         """Queue behind the other holders on this node, for at most `wait_s`."""
-        caller = Caller.HOLDER if self.job.bounds.spare_s else Caller.HURRIED
+        caller = Caller.HOLDER if self.job.bounds.slack_s else Caller.HURRIED
         return admitted(session, caller, limit_s, wait_s=wait_s, expects_backlog=True)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
@@ -139,7 +139,7 @@ class HeldRole(NamedTuple):
             try:
                 # Limit the wait. If the lease expired meanwhile, a failover would log the command as
                 # interrupted.
-                with self.admitted(session, timeout_s, self.job.bounds.spare_s / 2):
+                with self.admitted(session, timeout_s, self.job.bounds.slack_s / 2):
                     outcome = session.recall(
                         role,
                         holder=self.node,

@@ -79,7 +79,7 @@ class Bounds(NamedTuple):
         return self.grace_s / 12
 
     @property
-    def spare_s(self) -> float:
+    def slack_s(self) -> float:
         """How long after a confirmation the next one can still wait for other holders on the node."""
         return max(0.0, self.grace_s - max(QUERY_TIMEOUT_S, self.grace_s / 3))
 

@@ -282,7 +282,7 @@ class Run:
     def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
         """Queue at the local gate, but only briefly: other runs take over if the first lease is late."""
         bounds = self.job.bounds
-        wait_s = min(bounds.spare_s, first_lease_s(bounds) / 3)
+        wait_s = min(bounds.slack_s, first_lease_s(bounds) / 3)
         return held.admitted(session, self.job.query_timeout_s, wait_s)
 
     # Between two attempts

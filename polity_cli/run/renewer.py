@@ -107,14 +107,14 @@ class Renewer:
         bounds = held.job.bounds
         limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
         # Other holders of this node go first, for as long as the grace leaves room for two confirmations.
-        wait_until_s = self._confirmed_s + min(bounds.spare_s, bounds.grace_s - 2 * self._took_s)
+        wait_until_s = self._confirmed_s + min(bounds.slack_s, bounds.grace_s - 2 * self._took_s)
         with (
             held.session(limit_s, self._stopped) as session,
             held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
         ):
             if self._has_lapsed():
                 self._check_polity(session, limit_s)
-                self._spare_serf(session)
+                self._limit_serf_queries(session)
             self._asked_s = boottime_s()
             tenure = held.confirm(session, Deadline(limit_s))
         self._confirmed_s = self._asked_s
@@ -134,7 +134,7 @@ class Renewer:
             tenure = other.tenure_of(self._held.job.role, deadline=Deadline(limit_s))
         raise PolityReplaced(electorate, tenure)
 
-    def _spare_serf(self, session: Session) -> None:
+    def _limit_serf_queries(self, session: Session) -> None:
         """Rate-limit this role's Serf queries. Raises NoQuorum if no other transport is available.
 
         A partitioned node would otherwise queue its queries, and flood the cluster when it reconnects.
@@ -145,7 +145,7 @@ class Renewer:
         if electorate.is_quorum(alive) and boottime_s() >= self._next_query_s:
             self._next_query_s = boottime_s() + _LAPSED_QUERY_EVERY_S
         elif session.has_agent:
-            session.spare_serf()
+            session.avoid_serf()
         else:
             raise NoQuorum(f"cannot reach a quorum of voters; Serf shows {len(alive)} voters alive")
 

@@ -151,7 +151,7 @@ class NodeReadiness:
             change = voters.change_to_add(session, [session.node], found)
             voters.carry_out(session, change, found, deadline=self._deadline)
             found = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
-        elif found.spare < 0:
+        elif found.quorum_margin < 0:
             raise NoQuorum(
                 "too few voters answer for a quorum",
                 hint="run `polity voters` to see which voters do not answer",

@@ -15,10 +15,10 @@ CLOCK_OFF_S = 10
 
 
 class VoterHealth(NamedTuple):
-    """The state of the voters. `spare` of them may fail. `advice` is that of `polity voters`."""
+    """The state of the voters. `quorum_margin` of them may fail. `advice` is that of `polity voters`."""
 
     population: int
-    spare: int
+    quorum_margin: int
     advice: str
     cannot_write: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
@@ -40,13 +40,13 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
 def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
     """Yield a problem if the quorum has no voter to spare."""
     hint = voters.advice or "run `polity voters`"
-    if voters.spare < 0 and voters.cannot_write:
+    if voters.quorum_margin < 0 and voters.cannot_write:
         text = (
             "too few voters can write to disk to form a quorum, so all services and jobs stop; check "
             f"{few(voters.cannot_write)}"
         )
         yield Problem(Level.ERROR, ProblemKind.NO_WRITES, None, text, hint)
-    elif voters.spare <= 0:
+    elif voters.quorum_margin <= 0:
         voter = "one more voter" if voters.population > 1 else "the only voter"
         text = f"if {voter} fails, the quorum is lost and all services and jobs stop"
         yield Problem(Level.WARNING, ProblemKind.NO_SPARE, None, text, hint)

@@ -186,7 +186,7 @@ class Status:
         self._survey = StatusSurvey(is_once=self._is_once, is_constant=self._is_constant)
 
     def _list_timeout_s(self, voters: VoterList | None) -> float:
-        if voters is None or voters.spare < 0:
+        if voters is None or voters.quorum_margin < 0:
             return _ROLES_S
         return _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
 
@@ -235,7 +235,7 @@ def _outcome(error: PolityError | None) -> str:
 def _voters(found: VoterList) -> VoterHealth:
     unwritable = tuple(row.node for row in found.voters if row.enrolled and row.disk_fault)
     silent = tuple(row.node for row in found.voters if row.enrolled and not row.answers)
-    return VoterHealth(found.population, found.spare, advice_on_voters(found), unwritable, silent)
+    return VoterHealth(found.population, found.quorum_margin, advice_on_voters(found), unwritable, silent)
 
 
 def _nodes(

@@ -302,7 +302,7 @@ class DirectNetwork:
         self.choose_nodes: Callable[[Collection[Node]], set[str]] = lambda members: set()
         self.known_voters: Callable[[], set[str]] = set
         self.is_quorum: Callable[[Collection[str]], bool | None] = lambda nodes: None
-        self.spares_serf = False
+        self.avoids_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._wait_limit_s = wait_limit_s
         self._is_agent_silent = self._has_heard_agent = False
@@ -331,7 +331,7 @@ class DirectNetwork:
         self._by_serf.is_for_holder = bool(voters)
         self.own_voter = ""
         self.undecodable = 0
-        self.spares_serf = False
+        self.avoids_serf = False
         if self._clock() >= self._members_until_s:
             self._by_serf.assume_members(voters)
 
@@ -487,7 +487,7 @@ class DirectNetwork:
                 continue
             has_quorum = self._has_quorum(request.answered)
             missing = request.silent - request.absent
-            if self.spares_serf or (has_quorum and not missing):
+            if self.avoids_serf or (has_quorum and not missing):
                 request.is_queried = True
             elif self._link.is_open and not self._by_serf.has_room():
                 request.query_at_s = now_s + 2 * GOSSIP_TICK_S

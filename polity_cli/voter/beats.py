@@ -128,16 +128,16 @@ class BeatVoter:
 
     def _is_covered(self, lease: RunningLease, is_recorded: bool, view: _LedgerCache, now_ms: int) -> bool:
         """Whether the ledger covers the lease. Wakes the writer unless that will stay so for a while."""
-        spare_ms = view.bound_ms - now_ms - lease.left_ms
+        margin_ms = view.bound_ms - now_ms - lease.left_ms
         is_noted = is_recorded and lease in view.notes
-        if not is_noted or spare_ms < 1000 * STALL_S:
+        if not is_noted or margin_ms < 1000 * STALL_S:
             with self._lock:
                 if self._wanted_in != (view.me.polity, view.me.epoch):
                     self._wanted = {}
                     self._wanted_in = (view.me.polity, view.me.epoch)
                 self._wanted[lease.role] = lease
                 self._wake.set()
-        return is_noted and spare_ms >= 0
+        return is_noted and margin_ms >= 0
 
     def run(self, path: str, node: str, stop: Stop) -> None:
         """Keep the leases of this ledger until `stop`."""

@@ -79,7 +79,7 @@ def test_the_answer_time_is_that_of_serf_unless_most_voters_answer_directly(netw
 
 
 def test_work_that_can_wait_sends_no_query(network, serf):
-    network.spares_serf = True
+    network.avoids_serf = True
     for again in (False, True):
         network.ask(READ, again=again)
         assert network.listen(2 * QUERY_AFTER_S) is None

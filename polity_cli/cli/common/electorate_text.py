@@ -14,8 +14,8 @@ def size_of(voter_set: VoterSet, answering: int | None = None) -> str:
     `answering` is the number of voters that currently answer and can write. It defaults to all of them.
     """
     if answering is not None and answering < voter_set.n:
-        spare = answering - voter_set.q
-        outlook = "there is no quorum" if spare < 0 else f"{spare or 'none'} may fail"
+        quorum_margin = answering - voter_set.q
+        outlook = "there is no quorum" if quorum_margin < 0 else f"{quorum_margin or 'none'} may fail"
         return (
             f"{counted(voter_set.n, 'voter')}, quorum {voter_set.q} ({voter_set.rule}); "
             f"{answering} answer, so {outlook}"

@@ -115,7 +115,9 @@ def _await_readiness(invocation: Invocation) -> Answer:
 def _answer(invocation: Invocation, status: VoterList) -> Answer:
     data = summary(status)
     # Monitors poll this command, and with hooks each further query starts a process on every node.
-    drained = _drained(invocation.session) if status.spare >= 0 and invocation.session.has_agent else None
+    drained = (
+        _drained(invocation.session) if status.quorum_margin >= 0 and invocation.session.has_agent else None
+    )
     lines = [
         f"{printable(node)} is drained{why and f': {printable(why)}'}"
         for node, why in (drained or {}).items()
@@ -162,10 +164,10 @@ def voter_table(status: VoterList) -> str:
     answering = f"{sum(row.counts for row in status.voters)} answer"
     if status.disk_faults:
         answering += " and can write"
-    spare = status.spare
-    if spare > 0:
-        state = f"{answering}; {spare} of them may still fail"
-    elif spare == 0:
+    quorum_margin = status.quorum_margin
+    if quorum_margin > 0:
+        state = f"{answering}; {quorum_margin} of them may still fail"
+    elif quorum_margin == 0:
         state = f"{answering}; none of them may fail"
     elif electorate.is_joint:
         state = f"NO QUORUM: {answering}; a quorum of both the old and the new voters is needed"

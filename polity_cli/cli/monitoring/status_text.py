@@ -127,8 +127,8 @@ def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
     if electorate is None:
         return []
     answering = sum(voter["enrolled"] and voter["answers"] for voter in electorate["voters"])
-    spare = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
-    lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {spare}"]
+    tolerance = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
+    lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {tolerance}"]
     for (is_other, state), names in sorted(_nodes_by_state(data).items()):
         lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, most is None)}")
     versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]

@@ -72,7 +72,7 @@ def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
             hint="if it is safe to reset this machine now, add --yes",
         )
     invocation.restart_clock()
-    fence_trial.check_node_is_spare(invocation.connect(), invocation.deadline)
+    fence_trial.check_node_is_idle(invocation.connect(), invocation.deadline)
     device = fence_trial.open_device()
     terminal.say(f"{device.candidate} should reset this machine in {device.timeout_s} s")
     fence_trial.starve(device, invocation.interruption)

@@ -196,7 +196,7 @@ def _role(node: NodeSetup) -> str:
 def _state(standing: BootstrapProgress) -> str:
     if (found := standing.found) is not None:
         names = ", ".join(voter.node for voter in found.electorate.voters)
-        size = size_of(found.electorate.current, answering=found.quorum + found.spare)
+        size = size_of(found.electorate.current, answering=found.quorum + found.quorum_margin)
         return f"The cluster is ready: {names}; {size}."
     if not standing.expected:
         return (
@@ -246,12 +246,12 @@ def _advice(machine: LocalMachine, node: NodeSetup, standing: BootstrapProgress)
             "This node's previous name is still on the voter list: run `polity voters remove "
             f"{shell_word(former)}`"
         )
-    elif text := _advice_on_spare(found):
+    elif text := _fault_tolerance_advice(found):
         yield text
 
 
-def _advice_on_spare(found: VoterList) -> str:
+def _fault_tolerance_advice(found: VoterList) -> str:
     """Say how to let more voters fail: by repairing voters, or else by another electorate."""
-    if found.spare < found.may_fail:
+    if found.quorum_margin < found.may_fail:
         return advice_on_voters(found)
     return advice(found.electorate)

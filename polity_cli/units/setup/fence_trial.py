@@ -14,7 +14,7 @@ from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup.supervisor_state import state_of
 
 
-def check_node_is_spare(session: Session, deadline: Deadline) -> None:
+def check_node_is_idle(session: Session, deadline: Deadline) -> None:
     """Raise StillWorking unless the node is drained, and has no work left. Raises PolityError."""
     hint = "run `polity drain` first. It also checks that the cluster can do without this node"
     if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:

@@ -80,7 +80,7 @@ def may_stop(action: Action, before: View, node: str, member: str) -> bool:
 
 def is_planned(action: Action, before: View) -> bool:
     """Whether the servers that this action stops must get the time to save their data."""
-    if not before.can_spare_a_voter:
+    if not before.can_lose_a_voter:
         return False
     return action.is_polity or action.verb in _PLANNED
 

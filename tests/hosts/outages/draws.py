@@ -54,7 +54,7 @@ def draw_manner(rng: random.Random, view: View, first: Action, favourite: str) -
     if (
         first.verb == "transfer"
         and first.node != first.target
-        and view.can_spare_a_voter
+        and view.can_lose_a_voter
         and rng.random() < 0.7
     ):
         # Serf still shows the target alive when the transfer begins.
@@ -427,7 +427,7 @@ class Draw:
 
     def _voters(self) -> Action:
         """Keeps two voters, and the quorum."""
-        if not self._view.can_spare_a_voter:
+        if not self._view.can_lose_a_voter:
             raise Impossible
         target = self._one(NODES)
         choices = [
@@ -445,7 +445,7 @@ class Draw:
     def _set_up_again(self) -> Action:
         view = self._view
         node = self._node()
-        option = self._one(["", "--http", "--http", "--no-vote"]) if view.can_spare_a_voter else ""
+        option = self._one(["", "--http", "--http", "--no-vote"]) if view.can_lose_a_voter else ""
         if option in view.machines[node].options:
             script = ": >/etc/polity/polity.toml; systemctl reload polity"
             return shell("drop http", node, script, target=option)
@@ -512,7 +512,7 @@ class Draw:
         return shell("hang", node, script, role=role, target=unit)
 
     def _shut_down_site(self) -> Action:
-        if not self._view.can_spare_a_voter:
+        if not self._view.can_lose_a_voter:
             raise Impossible
         delays_s = self._rng.choices([0, 0, 1, 3, 6], k=len(NODES))
         return Action("shut down site", NODES[0], target=" ".join(map(str, delays_s)))

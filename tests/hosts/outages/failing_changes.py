@@ -49,7 +49,7 @@ class FailingChanges:
 
 def changeable_roles(view: View) -> list[str]:
     """Return the roles that are running normally, while no unit is broken."""
-    if not view.can_spare_a_voter or any(it.broken or EXTRA in it.managed for it in view.machines.values()):
+    if not view.can_lose_a_voter or any(it.broken or EXTRA in it.managed for it in view.machines.values()):
         return []
     roles = []
     for role in ("web", "db"):

@@ -14,7 +14,7 @@ _TIMEOUT = f"--timeout={TIMEOUT_S}"
 
 def draw_steps(rng: random.Random, see: Callable[[], View]) -> Iterator[Step]:
     """Yields one step, or those of a procedure."""
-    if rng.random() < 0.13 and see().can_spare_a_voter and database_node(see()):
+    if rng.random() < 0.13 and see().can_lose_a_voter and database_node(see()):
         data = DataProcedures(rng, see)
         (procedure,) = rng.choices(
             [data.long_job, data.cold_backup, data.restore, data.full_disk], [4, 2, 2, 2]
@@ -27,7 +27,7 @@ def draw_steps(rng: random.Random, see: Callable[[], View]) -> Iterator[Step]:
         for action in rng.choice([changes.adoption, changes.change])():
             yield Step((action,))
         return
-    if rng.random() < 0.93 or not see().can_spare_a_voter:
+    if rng.random() < 0.93 or not see().can_lose_a_voter:
         yield draw_step(rng, see())
         return
     procedures = Procedures(rng, see)

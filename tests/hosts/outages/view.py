@@ -174,7 +174,7 @@ class View(NamedTuple):
         return all(node in self.voters and "--vote" in it.options for node, it in self.machines.items())
 
     @property
-    def can_spare_a_voter(self) -> bool:
+    def can_lose_a_voter(self) -> bool:
         return self.is_whole and self.do_all_vote
 
     @property

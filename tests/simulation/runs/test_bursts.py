@@ -74,4 +74,4 @@ def test_without_a_quorum_all_runs_of_a_node_fail_soon():
 
 @pytest.mark.parametrize("lease_s", [2, 3, 8])
 def test_a_short_lease_has_no_time_to_wait(lease_s):
-    assert Bounds.of_lease(lease_s).spare_s == 0
+    assert Bounds.of_lease(lease_s).slack_s == 0
