@@ -69,9 +69,9 @@ from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.questions import Topic
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
-from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
+from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.watcher import AgentWatcher
@@ -162,8 +162,8 @@ class Agent:
         self._reloading = threading.RLock()
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
-        self._beats = BeatVoter(self._wake_waiters)
-        self._beats_thread: threading.Thread | None = None
+        self._heartbeat_voter = HeartbeatVoter(self._wake_waiters)
+        self._heartbeat_thread: threading.Thread | None = None
         self._report_store = ReportStore()
         self._notify_topics: dict[str, Topic] = {}
         self._inspector_thread: threading.Thread | None = None
@@ -333,7 +333,7 @@ class Agent:
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(_JOIN_TIMEOUT_S)
-            for thread in (self._beats_thread, self._inspector_thread):
+            for thread in (self._heartbeat_thread, self._inspector_thread):
                 if thread is not None and self._stopping.is_set():
                     thread.join(_JOIN_TIMEOUT_S)
             if self._ledger is not None:
@@ -462,7 +462,7 @@ class Agent:
         self._node = node
         path = ledger_path(state_dir, namespace, node)
         self._ledger = Ledger.open(path, node)
-        self._ledger.memory = self._beats.memory
+        self._ledger.memory = self._heartbeat_voter.memory
         _check(self._ledger)
         Identity(state_dir, namespace, node).follow()
         self._voter = Voter(
@@ -472,7 +472,7 @@ class Agent:
             on_change=self._wake_waiters,
             on_behind=self._record_follower.fetch_soon,
         )
-        self._beats_thread = start_thread("beats", self._beats.run, path, node, self._stopping)
+        self._heartbeat_thread = start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping)
         added = partial(added_jobs, self._settings)
         inspector = Inspector(self._report_store, self._settings, node, self._load_settings, added)
         self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
@@ -522,7 +522,7 @@ class Agent:
         def open_voter() -> Voter:
             path = ledger_path(state_dir, namespace, node)
             ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
-            ledger.memory = self._beats.memory
+            ledger.memory = self._heartbeat_voter.memory
             ledger.let_log_grow()  # the main thread's voter truncates the log
             return Voter(ledger, namespace, on_change=self._wake_waiters)
 
@@ -539,7 +539,7 @@ class Agent:
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=self._handle_announcement,
             lender=RunFileService(state_dir, namespace, node),
-            answer_beat=self._beats.answer,
+            answer_heartbeat=self._heartbeat_voter.answer,
             topics=ChainMap(
                 self._notify_topics, self._report_store.topics, output_topics(self._settings), departures
             ),

@@ -14,11 +14,11 @@ from math import inf
 from typing import Self
 from weakref import WeakSet
 
-from polity_cli.client.beats import BeatSender
 from polity_cli.client.broadcast import Broadcaster, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
+from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session, save_end
 from polity_cli.client.silent_voter import explain_blocked_hook, explain_blocked_port
@@ -203,7 +203,7 @@ class Client:
                 self._sources[key] = Sources(self.dialer, settings, node)
             return Follower(self._sources[key], roles, stop, with_queue=with_queue, place=place)
 
-    def beat_sender(self, node: str) -> BeatSender:
+    def heartbeat_sender(self, node: str) -> HeartbeatSender:
         """Return a heartbeat sender for one thread. `node` is the local node's name."""
 
         def serials(new: Mapping[Source, int]) -> Mapping[Source, int]:
@@ -211,7 +211,7 @@ class Client:
             return self._serials
 
         dialer = self.dialer
-        return BeatSender(
+        return HeartbeatSender(
             lambda: dialer.link(dialer.agent(self.settings, node), node), dialer.randomness(), serials
         )
 

@@ -109,12 +109,12 @@ def admitted(
             min(limit_s, DEFAULT_TIMEOUT_S),
             voters.clock,
             has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
-            on_wait=lambda: own.beat(is_candidate=caller is Caller.CANDIDATE),
+            on_wait=lambda: own.heartbeat(is_candidate=caller is Caller.CANDIDATE),
             has_new_agent=lambda: not had_agent and session.connections.network.connect_agent(),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )
-        own.beat(is_candidate=caller is Caller.CANDIDATE)
+        own.heartbeat(is_candidate=caller is Caller.CANDIDATE)
         yield
     finally:
         voters.backlog = None
@@ -178,7 +178,7 @@ class _Gate:
             self.step_aside()
         return self._is_inside
 
-    def beat(self, *, is_candidate: bool = False) -> None:
+    def heartbeat(self, *, is_candidate: bool = False) -> None:
         """Write a heartbeat. A command whose wait timed out keeps its rank, so it writes heartbeats too."""
         if self._is_inside or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds

@@ -153,10 +153,10 @@ def has_local_queues(session: Session, deadline: Deadline) -> bool:
     return has_voting_ledger(session, deadline) or session.has_own_voter(deadline)
 
 
-def is_beaten_here(session: Session, role: str, deadline: Deadline) -> bool:
+def has_heartbeats_here(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether the local agent receives the role's heartbeats, and so will announce its expiry."""
     ledger = _voting_ledger(session, deadline)
-    return ledger is not None and ledger.is_beaten(role)
+    return ledger is not None and ledger.has_heartbeats(role)
 
 
 def has_voting_ledger(session: Session, deadline: Deadline) -> bool:

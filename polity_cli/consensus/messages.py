@@ -225,7 +225,10 @@ class RenewMany(NamedTuple):
 
 
 class Beat(NamedTuple):
-    """Asks an agent to restart leases in its memory (`voter/beats.py`). `left_ms` is their whole length."""
+    """Asks an agent to restart leases in its memory (`voter/heartbeats.py`).
+
+    `left_ms` is their whole length.
+    """
 
     attempt: bytes
     polity: bytes
@@ -233,9 +236,9 @@ class Beat(NamedTuple):
     leases: tuple[RunningLease, ...]
 
 
-MOST_BEATEN = 500
+MAX_LEASES_PER_HEARTBEAT = 500
 """The decoder refuses arrays of more than 512 short entries."""
-LONGEST_BEATEN_S = 60
+MAX_HEARTBEAT_LEASE_S = 60
 """Longer leases are renewed on disk, because earlier versions apply a heartbeat lease to all roles."""
 
 

@@ -1,9 +1,9 @@
 """Renews the leases of all roles that this process holds, using one heartbeat thread.
 
-A confirmation sends the same heartbeat ("beat", see `voter/beats.py`) twice, and a quorum must accept both.
-As in `handover.py`, the first records the lease, and the second proves that no later tenure had been chosen
-by then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which uses
-full queries, while its heartbeats fail or after a later term has been seen.
+A confirmation sends the same heartbeat ("beat", see `voter/heartbeats.py`) twice, and a quorum must accept
+both. As in `handover.py`, the first records the lease, and the second proves that no later tenure had been
+chosen by then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which
+uses full queries, while its heartbeats fail or after a later term has been seen.
 
 A renewer is expensive: each voter commits to disk, and every node may have to relay Serf queries. Whether a
 late heartbeat starts one depends on the cause:
@@ -22,11 +22,11 @@ from contextlib import closing, suppress
 from functools import partial
 from math import inf
 
-from polity_cli.client.beats import SentBeat
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
+from polity_cli.client.heartbeats import SentHeartbeat
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.messages import LONGEST_BEATEN_S, MOST_BEATEN, RunningLease
+from polity_cli.consensus.messages import MAX_HEARTBEAT_LEASE_S, MAX_LEASES_PER_HEARTBEAT, RunningLease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
@@ -51,9 +51,9 @@ _MOST_RENEWING = 16
 All roles of a process become overdue together, and each query needs a session with about five file
 descriptors.
 """
-_NO_BEATS = (
+_NO_HEARTBEATS = (
     "heartbeats require `polity agent`, no voter change in progress, and a lease of at most "
-    f"{LONGEST_BEATEN_S} s"
+    f"{MAX_HEARTBEAT_LEASE_S} s"
 )
 
 _Key = tuple[Client, str, bytes]
@@ -85,7 +85,7 @@ class Confirmer:
         self._confirmed_s = held.confirmed_s
         self._took_s = max(0.0, boottime_s() - held.confirmed_s)
         self._failures = 0
-        self._was_beaten = False
+        self._had_heartbeat = False
         self._stopped = Stop()
         self._renewer: Renewer | None = None
         self._limiter: threading.Semaphore | None = None
@@ -93,30 +93,30 @@ class Confirmer:
     def start(self) -> None:
         """Add the role to this process's thread for beats. Raises RuntimeError if that cannot be started."""
         with _lock:
-            is_new = self._key not in _beaters
+            is_new = self._key not in _heartbeat_threads
             if is_new:
-                _beaters[self._key] = _HeartbeatThread(self._key)
-            beater = _beaters[self._key]
-            self._limiter = beater.limiters[self.bounds]
-            beater.roles = (*beater.roles, self)
-            beater.changed.set()
+                _heartbeat_threads[self._key] = _HeartbeatThread(self._key)
+            thread = _heartbeat_threads[self._key]
+            self._limiter = thread.limiters[self.bounds]
+            thread.roles = (*thread.roles, self)
+            thread.changed.set()
         if is_new:  # without the lock, because gevent switches here and may not know that lock
             try:
-                self.held.client.dialer.start_thread("polity confirmer", beater.run)
+                self.held.client.dialer.start_thread("polity confirmer", thread.run)
             except BaseException:
                 with _lock:
-                    beater.roles = ()
-                    beater.retire()  # a role that was added in the meantime will lose its lease
+                    thread.roles = ()
+                    thread.retire()  # a role that was added in the meantime will lose its lease
                 raise
         self.is_started = True
 
     def stop(self) -> None:
         self._stopped.set()
         with _lock:
-            beater = _beaters.get(self._key)
-            if beater is not None and self in beater.roles:
-                beater.roles = tuple(role for role in beater.roles if role is not self)
-                beater.changed.set()
+            thread = _heartbeat_threads.get(self._key)
+            if thread is not None and self in thread.roles:
+                thread.roles = tuple(role for role in thread.roles if role is not self)
+                thread.changed.set()
 
     def hurry(self) -> None:
         """Confirm the role without waiting for its next turn. Any thread may call this."""
@@ -124,8 +124,8 @@ class Confirmer:
         if renewer := self._renewer:
             renewer.hurry()
         with _lock:
-            if beater := _beaters.get(self._key):
-                beater.changed.set()
+            if thread := _heartbeat_threads.get(self._key):
+                thread.changed.set()
 
     @property
     def _key(self) -> _Key:
@@ -146,15 +146,15 @@ class Confirmer:
         bounds = self.bounds
         agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.wait_limit_s)
         # Reserve most of the time for Serf, which can lose one query in five just after nodes have failed.
-        for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.beat_s) / 3)
+        for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.heartbeat_s) / 3)
         last_chance_s = self._confirmed_s + bounds.grace_s - for_serf_s
         return max(self.late_s, agent_missed_s, last_chance_s)
 
-    def late_between_beats_s(self) -> float:
+    def late_between_heartbeats_s(self) -> float:
         """Return when to start a renewer while no heartbeat is in flight. Only failures count."""
         return self.late_s if self._failures else inf
 
-    def on_beaten(self, asked_s: float) -> None:
+    def on_heartbeats_accepted(self, asked_s: float) -> None:
         """Record that a quorum accepted both heartbeats as of `asked_s`, and schedule the next pair."""
         if self._renewer is not None:
             logger.debug(
@@ -164,10 +164,10 @@ class Confirmer:
             self._renewer.stop()
         self._renewer = None
         self._failures = 0
-        self._was_beaten = True
+        self._had_heartbeat = True
         self._confirmed_s = asked_s
         # Align to multiples of the interval, so that all roles of a node share messages and wake-ups.
-        self.due_s = (asked_s // self.bounds.beat_s + 1) * self.bounds.beat_s
+        self.due_s = (asked_s // self.bounds.heartbeat_s + 1) * self.bounds.heartbeat_s
         self.late_s = self.due_s + self.bounds.wait_limit_s
         self._on_answer(asked_s, self.held.tenure)
 
@@ -181,10 +181,10 @@ class Confirmer:
         if boottime_s() < self._confirmed_s + self.bounds.grace_s:
             # Renewers do not scale to hundreds of roles, so heartbeats must resume within the grace period.
             return self.bounds.wait_limit_s
-        if is_answered or self._was_beaten:
+        if is_answered or self._had_heartbeat:
             # These voters support heartbeats. The first one only registers the lease, so the next must follow
             # before that registration expires.
-            return self.bounds.beat_s
+            return self.bounds.heartbeat_s
         return inf
 
     def ask_now(self, why: str) -> None:
@@ -215,7 +215,7 @@ class _HeartbeatThread:
     def __init__(self, key: _Key) -> None:
         self._key = key
         self._client, self._node, _ = key
-        self._sender = self._client.beat_sender(self._node)
+        self._sender = self._client.heartbeat_sender(self._node)
         self._followed: set[Confirmer] = set()
         self._has_seen_agent = False
         self._agent_heard_s = -inf
@@ -237,8 +237,8 @@ class _HeartbeatThread:
                 self.retire()  # matters only after a bug; the leases then expire
 
     def retire(self) -> None:
-        if _beaters.get(self._key) is self:
-            del _beaters[self._key]
+        if _heartbeat_threads.get(self._key) is self:
+            del _heartbeat_threads[self._key]
 
     def _take_roles(self) -> tuple[Confirmer, ...]:
         """Return the roles for the next step. If there are none, a later role gets a new thread."""
@@ -253,13 +253,13 @@ class _HeartbeatThread:
         now_s = boottime_s()
         due = [role for role in roles if role.due_s <= now_s]
         if due:
-            self._confirm(due[:MOST_BEATEN], follower)
+            self._confirm(due[:MAX_LEASES_PER_HEARTBEAT], follower)
         late_s = self._help_late_roles(
-            Confirmer.late_between_beats_s, "its heartbeats are not accepted by a quorum"
+            Confirmer.late_between_heartbeats_s, "its heartbeats are not accepted by a quorum"
         )
         follow_s = self._follow(roles, follower)
-        beat_s = min(role.due_s for role in roles)
-        self._hear_news(follower, min(late_s, follow_s, beat_s) - boottime_s())
+        heartbeat_s = min(role.due_s for role in roles)
+        self._hear_news(follower, min(late_s, follow_s, heartbeat_s) - boottime_s())
 
     def _hear_news(self, follower: Follower, timeout_s: float) -> None:
         """Wait for change notifications, and query a quorum about each role that has a later term."""
@@ -294,80 +294,80 @@ class _HeartbeatThread:
                 role.ask_now(why)
         return min(map(late_s, self.roles), default=inf)
 
-    def _help_during(self, beat: SentBeat) -> float:
+    def _help_during(self, heartbeat: SentHeartbeat) -> float:
         """Call `_help_late_roles` with deadlines that reflect the agent's reports on this heartbeat."""
-        if beat.expects_quorum:
+        if heartbeat.expects_quorum:
             return self._help_late_roles(
                 lambda role: role.late_on_sound_paths_s(self._agent_heard_s),
                 "the local `polity agent` is not responding",
             )
-        why = f"its heartbeats do not reach a quorum; suspect connections: {sorted(beat.doubted)}"
+        why = f"its heartbeats do not reach a quorum; suspect connections: {sorted(heartbeat.doubted)}"
         return self._help_late_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
         """Send the two beats of a confirmation, and tell each role how that went."""
         self._has_seen_agent |= follower.has_agent
         electorate = self._client.newest(due[0].held.electorate)
-        beaten = [role for role in due if self._can_beat(role, electorate)]
+        renewed = [role for role in due if self._can_send_heartbeats(role, electorate)]
         for role in due:
-            if role not in beaten and not role.has_renewer:
-                role.ask_now(_NO_BEATS)
+            if role not in renewed and not role.has_renewer:
+                role.ask_now(_NO_HEARTBEATS)
         asked_s = boottime_s()
         is_answered = False
         for _ in range(2):
-            beaten = [role for role in beaten if role.goes_on()]
-            if not beaten:
+            renewed = [role for role in renewed if role.goes_on()]
+            if not renewed:
                 break
-            beat = self._sender.send(electorate, [role.lease for role in beaten])
-            kept = set(self._await(beat, asked_s, follower))
-            is_answered = beat.has_quorum
-            beaten = [role for role in beaten if role.lease in kept]
+            heartbeat = self._sender.send(electorate, [role.lease for role in renewed])
+            kept = set(self._await(heartbeat, asked_s, follower))
+            is_answered = heartbeat.has_quorum
+            renewed = [role for role in renewed if role.lease in kept]
         for role in due:
-            if role in beaten:
-                role.on_beaten(asked_s)
+            if role in renewed:
+                role.on_heartbeats_accepted(asked_s)
             else:
                 role.on_failure(is_answered=is_answered)
 
-    def _can_beat(self, role: Confirmer, electorate: Electorate) -> bool:
+    def _can_send_heartbeats(self, role: Confirmer, electorate: Electorate) -> bool:
         if not self._has_seen_agent or is_joint_epoch(electorate.epoch):
             return False
-        return role.bounds.lease_s <= LONGEST_BEATEN_S
+        return role.bounds.lease_s <= MAX_HEARTBEAT_LEASE_S
 
-    def _await(self, beat: SentBeat, asked_s: float, follower: Follower) -> list[RunningLease]:
+    def _await(self, heartbeat: SentHeartbeat, asked_s: float, follower: Follower) -> list[RunningLease]:
         """Wait for the replies to a heartbeat, and return the leases that a quorum accepted."""
-        while beat.silent and len(beat.kept()) < len(beat.message.leases):
+        while heartbeat.silent and len(heartbeat.kept()) < len(heartbeat.message.leases):
             roles = self.roles
             if not roles:
                 break
-            left_s = asked_s + _limit_of_beat_s(beat, roles) - boottime_s()
+            left_s = asked_s + _heartbeat_timeout_s(heartbeat, roles) - boottime_s()
             if left_s <= 0:
                 break
             if boottime_s() >= asked_s + _TICK_S:
                 self._hear_news(follower, 0)
-            late_in_s = self._help_during(beat) - boottime_s()
+            late_in_s = self._help_during(heartbeat) - boottime_s()
             timeout_s = max(0.0, min(left_s, late_in_s, _TICK_S))
-            if self._sender.listen(beat, timeout_s):
+            if self._sender.listen(heartbeat, timeout_s):
                 self._agent_heard_s = boottime_s()
-        return beat.kept()
+        return heartbeat.kept()
 
 
-def _limit_of_beat_s(beat: SentBeat, roles: Sequence[Confirmer]) -> float:
+def _heartbeat_timeout_s(heartbeat: SentHeartbeat, roles: Sequence[Confirmer]) -> float:
     """Return how long to wait for the answers to a beat. The role with the shortest grace decides."""
     bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
-    if beat.has_quorum:
+    if heartbeat.has_quorum:
         # A silent voter could still save some leases, but the other roles must not wait for it.
         return bounds.wait_limit_s / 2
     # After lost packets a new beat would only queue behind this one.
     return 2 * bounds.grace_s / 3
 
 
-def _forget_beaters() -> None:
+def _forget_heartbeat_threads() -> None:
     global _lock
     _lock = threading.Lock()  # the old lock may be held by a thread that does not exist in the child
-    _beaters.clear()
+    _heartbeat_threads.clear()
 
 
 _lock = threading.Lock()
-_beaters: dict[_Key, _HeartbeatThread] = {}
+_heartbeat_threads: dict[_Key, _HeartbeatThread] = {}
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_beaters)
+    os.register_at_fork(after_in_child=_forget_heartbeat_threads)

@@ -66,12 +66,12 @@ class Bounds(NamedTuple):
         return self.grace_s + self.kill_grace_s
 
     @property
-    def beat_s(self) -> float:
+    def heartbeat_s(self) -> float:
         """The heartbeat interval. A 1 s lease uses a shorter one, to leave time for a `Renew`."""
         if not self.given_lease_s:
             return self.check_s
-        beats_per_lease = 4 if self.given_lease_s > 1 else 8
-        return self.given_lease_s / beats_per_lease
+        heartbeats_per_lease = 4 if self.given_lease_s > 1 else 8
+        return self.given_lease_s / heartbeats_per_lease
 
     @property
     def wait_limit_s(self) -> float:

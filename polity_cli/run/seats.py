@@ -19,7 +19,7 @@ from time import monotonic
 
 from polity_cli.client.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_local_queues, is_beaten_here, queue_of
+from polity_cli.client.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
@@ -369,7 +369,7 @@ class Seats:
                 self._time_answers(max(self._quorum_s, monotonic() - started_s))
             self._list_further_seats(session, deadline)
         for seat in self.all:
-            self._note_beats(session, seat, deadline)
+            self._note_heartbeats(session, seat, deadline)
 
     def _list_further_seats(self, session: Session, deadline: Deadline) -> None:
         """Ask the voters for one list, and about a single seat only if its lease may be over."""
@@ -383,11 +383,11 @@ class Seats:
             elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))
 
-    def _note_beats(self, session: Session, seat: SeatState, deadline: Deadline) -> None:
+    def _note_heartbeats(self, session: Session, seat: SeatState, deadline: Deadline) -> None:
         """Determine whether the local agent receives the seat's heartbeats, and will announce the expiry."""
-        is_beaten = self.is_local and is_beaten_here(session, seat.role, deadline)
-        seat.is_end_news = is_beaten and self.is_served and not self.position.here
-        if is_beaten and seat.hint is not None and not session.has_agent:
+        has_heartbeats = self.is_local and has_heartbeats_here(session, seat.role, deadline)
+        seat.is_end_news = has_heartbeats and self.is_served and not self.position.here
+        if has_heartbeats and seat.hint is not None and not session.has_agent:
             # After the agent dies, the ledger shows the lease for another minute, so only a quorum is
             # reliable.
             seat.hint = seat.hint._replace(lease_ms=0)

@@ -1,4 +1,4 @@
-"""Represents in the ledger the leases that the agent renews in memory (`beats.py`).
+"""Represents in the ledger the leases that the agent renews in memory (`heartbeats.py`).
 
 It uses two special kinds of row in the lease table.
 

@@ -88,7 +88,7 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
         case m.Renew() | m.RenewMany() | m.AskLease():
             return _lease(ledger, message)
         case m.Beat():
-            return None  # heartbeats are handled only in the agent's memory (`beats.py`)
+            return None  # heartbeats are handled only in the agent's memory (`heartbeats.py`)
         case m.AskQueue() | m.AskExcerpt():
             return _queue(ledger, message)
         case m.PrepareMany() | m.AcceptMany():

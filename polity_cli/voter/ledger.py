@@ -99,7 +99,7 @@ class Ledger:
         self.path = db.path
         self._db = db
         self.memory = LeaseMemory()
-        """The agent sets the memory of its beats here (`beats.py`)."""
+        """The agent sets the memory of its beats here (`heartbeats.py`)."""
         self._recent = register_table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
         """Caches what `change_registers` saved last, as the next message is often about the same roles."""
 
@@ -302,7 +302,7 @@ class Ledger:
         """See `leases.noted`."""
         return leases.noted(self._db)
 
-    def is_beaten(self, role: str) -> bool:
+    def has_heartbeats(self, role: str) -> bool:
         """Return whether an agent keeps the role's lease. That agent has news when the lease ends."""
         return leases.is_noted(self._db, role)
 

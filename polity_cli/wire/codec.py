@@ -197,7 +197,7 @@ def _running_leases(value: object) -> tuple[m.RunningLease, ...]:
 
 
 def _verdicts(value: object) -> bytes:
-    if type(value) is not bytes or len(value) > m.MOST_BEATEN:
+    if type(value) is not bytes or len(value) > m.MAX_LEASES_PER_HEARTBEAT:
         raise Garbled("a byte for each lease was expected")
     return value
 

@@ -16,7 +16,7 @@ from polity_cli.system.clock import DAY_S
 from polity_cli.system.processes import family
 from tests.bench.etcd import POLITY, etcd_servers
 from tests.bench.voters import linked_voters
-from tests.cluster.beats import wait_for_beats
+from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.cluster.waiters import waiting
 
 SERVICES = 30
@@ -41,7 +41,7 @@ def measure_idle_services(report, seconds):
                 lock = ("etcdctl", "--endpoints", endpoint, "lock", "--ttl", str(_LEASE_S), role)
                 locks.append(spawn({**os.environ, "ETCDCTL_API": "3"}, *lock))
             wait_for(lambda role=role: len(waiting(cluster["n1"], role)) == 2, 60, f"two waiters for {role}")
-        wait_for_beats(cluster.nodes, *roles)
+        wait_for_heartbeats(cluster.nodes, *roles)
         holders = [list(family(run.pid)) for run in runs if "sleep" in map(_name, family(run.pid))]
         groups = {
             "agents": [node.voter_pid for node in cluster.nodes],

@@ -29,7 +29,7 @@ def measure_notifications(report, cpu_s):
     ):
         nodes["n1"].polity("found", "--expect", "3", "--min-votes", "2", "--wait").check_returncode()
         worker = nodes.add_node(voters="non-voter")
-        wait_for(lambda: inbox.beats, 60, "a heartbeat")
+        wait_for(lambda: inbox.heartbeats, 60, "a heartbeat")
         worker.polity("run", "backup", "--slot-id", "1", "--", "false")
         measure("a failed job", "FAIL failed")
         worker.polity("run", "backup", "--slot-id", "2", "--", "true")

@@ -35,7 +35,7 @@ class Node:
     def inside(self, kind):
         other = self.gate(kind)
         assert other.enter()
-        other.beat()
+        other.heartbeat()
         return other
 
     def keep_busy(self, kind, stay_s, until_s=1000, *, is_candidate=False):
@@ -50,7 +50,7 @@ class Node:
             if self.now_s >= came_s + stay_s:
                 other.close()
                 other, came_s = self.inside(kind), self.now_s
-            other.beat(is_candidate=is_candidate)
+            other.heartbeat(is_candidate=is_candidate)
 
         self.others.append(act)
 
@@ -135,7 +135,7 @@ def test_a_candidate_goes_in_when_quick_holders_are_done_but_not_between_slow_on
 def test_a_candidate_does_not_wait_long_for_a_stopped_holder(node):
     stopped = node.inside("holders")
     node.sleep(4)
-    stopped.beat()
+    stopped.heartbeat()
     assert node.wait_of(Caller.CANDIDATE) == 5
 
 
@@ -158,7 +158,7 @@ def test_a_candidate_leaves_the_line_when_holders_come(node):
     def act():
         if len(node.others) == 1 and node.now_s > 1:
             node.keep_busy("holders", 4)
-        inside.beat()
+        inside.heartbeat()
         has_waiter[int(node.now_s)] = inside.has_others()
 
     node.others.append(act)

@@ -11,7 +11,7 @@ class Inbox:
     """Its `answer` is for `receiver`. While it `is_down`, it refuses the messages."""
 
     def __init__(self):
-        self.messages, self.beats, self.is_down = [], 0, False
+        self.messages, self.heartbeats, self.is_down = [], 0, False
 
     def answer(self, request):
         if self.is_down:
@@ -19,7 +19,7 @@ class Inbox:
         if request.body:
             self.messages.append(request.body.decode())
         else:
-            self.beats += 1
+            self.heartbeats += 1
         return 204
 
     @property

@@ -27,7 +27,7 @@ def waiting(node, *args):
     with closing(_Gate(file_of(str(node.state_dir), "polity", node.name, "gate"))) as gate:
         assert gate.enter()
         with node.popen(*args) as command:
-            wait_for(lambda: gate.beat() or gate.has_others(), LIMIT_S, "the command to line up")
+            wait_for(lambda: gate.heartbeat() or gate.has_others(), LIMIT_S, "the command to line up")
             yield command, gate
 
 
@@ -42,7 +42,7 @@ def test_an_election_waits_for_its_turn(node):
 def test_a_signal_ends_the_wait_and_nothing_is_won(node, args):
     with waiting(node, *args) as (command, gate):
         command.send_signal(signal.SIGTERM)
-        wait_for(lambda: gate.beat() or command.poll() is not None, LIMIT_S, "the command to end")
+        wait_for(lambda: gate.heartbeat() or command.poll() is not None, LIMIT_S, "the command to end")
         out, err = command.communicate()
     assert (command.returncode, out) == (128 + signal.SIGTERM, ""), err
     assert register_of(node, "stopped").tenure.term == 0

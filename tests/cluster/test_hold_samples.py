@@ -88,7 +88,7 @@ def test_one_celery_beat_sends_tasks_through_a_transfer_and_a_kill(nodes, log, s
     (tmp_path / "tasks.py").write_text(_TASKS)
     page = (SAMPLES.parent / "reference" / "samples.md").read_text()
     ((options, celery),) = re.findall(r"^polity (run .* --) (celery .*)$", page, re.MULTILINE)
-    beats = start("-m", "polity_cli", *options.split(), sys.executable, "-m", *celery.split())
+    heartbeats = start("-m", "polity_cli", *options.split(), sys.executable, "-m", *celery.split())
 
     def senders(count):
         def found():
@@ -99,11 +99,11 @@ def test_one_celery_beat_sends_tasks_through_a_transfer_and_a_kill(nodes, log, s
 
     wait_for(lambda: len(waiting(nodes["n1"], "beat")) == 2, _LIMIT_S, "two standbys")
     (first,) = senders(1)
-    second = min(beats.keys() - {first})
+    second = min(heartbeats.keys() - {first})
     assert nodes["n1"].polity("transfer", "beat", "--to", second).returncode == 0
     assert senders(2) == [first, second]
-    assert beats[first].wait(_LIMIT_S) == 122
-    beats[second].kill()
-    (third,) = beats.keys() - {first, second}
+    assert heartbeats[first].wait(_LIMIT_S) == 122
+    heartbeats[second].kill()
+    (third,) = heartbeats.keys() - {first, second}
     assert senders(3) == [first, second, third]
     assert "Traceback" not in log.read_text()

@@ -13,7 +13,7 @@ from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec
 from tests.cluster.commands import ask, founded
 from tests.support.clusters import wait_until_voting
-from tests.support.releases import BEFORE_BEATS, exported, install
+from tests.support.releases import BEFORE_HEARTBEATS, exported, install
 
 pytestmark = pytest.mark.slow
 VOTERS = {"n1", "n2", "n3"}
@@ -77,7 +77,7 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
 @pytest.mark.release
 def test_new_and_earlier_agents_serve_each_other(cluster, tmp_path):
     nodes, (old, new) = with_non_voters(cluster, 2)
-    source = exported(BEFORE_BEATS, tmp_path)
+    source = exported(BEFORE_HEARTBEATS, tmp_path)
     for node in (nodes["n1"], nodes["n2"], old):
         install(node, source)
     for node in (new, old, nodes["n1"], new):

@@ -41,7 +41,7 @@ def problems(node):
 
 
 def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(nodes, inbox):
-    wait_for(lambda: inbox.beats, 60, "a heartbeat")
+    wait_for(lambda: inbox.heartbeats, 60, "a heartbeat")
     survivor = next(it for it in nodes.nodes if it is not leader_of(nodes))
     assert "sent by one of: n1, n2, n3" in run_on(survivor, "doctor").stdout
     inbox.is_down = True
@@ -73,7 +73,7 @@ def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, e
     (node,) = cluster(1, voters="hook", env=env).nodes
     (warning,) = answer_of(run_on(node, "notify", "test", "--json"))["warnings"]
     assert "sends no notifications, because `polity agent` does not answer" in warning
-    assert (inbox.messages, inbox.beats) == (["[polity] TEST n1 can send notifications"], 1)
+    assert (inbox.messages, inbox.heartbeats) == (["[polity] TEST n1 can send notifications"], 1)
     node.kill()
     inbox.is_down = True
     done = run_on(node, "notify", "test")

@@ -87,7 +87,7 @@ def test_a_node_whose_agent_is_dead_says_what_the_others_say(cluster, tmp_path):
     with Workload(tmp_path, n3) as work:
         run = work.serve(n2, "web", "--lease", "5")
         with closing(Ledger.open_existing(str(ledger_of(n1)), "n1")) as ledger:
-            wait_for(lambda: ledger.is_beaten("web"), WAIT_LIMIT_S, "the agent to keep the lease")
+            wait_for(lambda: ledger.has_heartbeats("web"), WAIT_LIMIT_S, "the agent to keep the lease")
         n1.kill_voter()
         run.send_signal(signal.SIGSTOP)
         await_problems(n3, ("idle", None), ("no_spare", None))

@@ -7,8 +7,8 @@ import pytest
 
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter.ledger import Ledger
-from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import NO, OK, ledger_files, ledger_of, start
+from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.cluster.maintenance import line_of, told
 from tests.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
@@ -102,7 +102,7 @@ def test_a_lease_that_only_beats_have_renewed_is_kept(node, upgrade, tmp_path):
     """The agent's memory is lost, and the lease's own row has expired. The agent's note must cover it."""
     with running(node, "web", "--lease", "6", "--", *clock(tmp_path / "pid")) as run:
         pid_in(tmp_path / "pid")
-        wait_for_beats([node], "web")
+        wait_for_heartbeats([node], "web")
         run.send_signal(signal.SIGSTOP)
         killed_s = boottime_s()
         node.kill_voter()

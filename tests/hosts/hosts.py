@@ -39,9 +39,11 @@ def on_all(site: Site, script: str) -> list[str]:
         return list(pool.map(lambda host: host.do(script), site.hosts))
 
 
-def lives_by_beats(host: Host, role: str) -> bool:
-    """See `tests/cluster/beats.py`."""
-    code = "import sys; from tests.cluster.beats import *; sys.exit(not lives_by_beats(*sys.argv[1:]))"
+def lives_by_heartbeats(host: Host, role: str) -> bool:
+    """See `tests/cluster/heartbeats.py`."""
+    code = (
+        "import sys; from tests.cluster.heartbeats import *; sys.exit(not lives_by_heartbeats(*sys.argv[1:]))"
+    )
     ledger = f"/var/lib/polity/polity@{host.name}.ledger"
     return host.run(f"/opt/polity/bin/python -c '{code}' {ledger} {role}").returncode == 0
 

@@ -11,7 +11,7 @@ import pytest
 from tests.hosts import floating
 from tests.hosts.fixtures import Sites
 from tests.hosts.floating import ADDRESS, Witness, answering, steady_holder
-from tests.hosts.hosts import lives_by_beats, set_up, wait_for
+from tests.hosts.hosts import lives_by_heartbeats, set_up, wait_for
 from tests.hosts.machine import Host, Site
 from tests.hosts.recipe_pages import commands, text
 from tests.support.needs import demand
@@ -99,7 +99,9 @@ def test_a_reboot(site: Site, witness: Witness) -> None:
 def test_the_other_hosts_boot_anew_and_the_holder_stays_away(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         others = [host for host in site.hosts if host is not holder]
-        wait_for(lambda: all(lives_by_beats(host, "address") for host in others), 60, "only beats to renew")
+        wait_for(
+            lambda: all(lives_by_heartbeats(host, "address") for host in others), 60, "only beats to renew"
+        )
         boots = {host.read(BOOT_ID) for host in site.hosts}
         site.cut(holder)
         for host in others:

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.hosts.hosts import lives_by_beats, node_json, wait_for
+from tests.hosts.hosts import lives_by_heartbeats, node_json, wait_for
 from tests.hosts.page import installation
 
 COMMAND = """#!/bin/sh -e
@@ -78,4 +78,4 @@ def test_the_unit_is_confined_and_commands_and_other_users_still_work(new_site):
     assert host.do(f"cat /proc/{host.property('polity', 'MainPID')}/root{boot_id}") == host.read(boot_id)
     host.do("polity elect strict --wait --timeout 50; polity doctor")
     host.do("systemd-run --quiet polity run beaten --lease 3 -- sleep 600")
-    wait_for(lambda: lives_by_beats(host, "beaten"), 60, "the confined agent to keep beats")
+    wait_for(lambda: lives_by_heartbeats(host, "beaten"), 60, "the confined agent to keep beats")

@@ -6,7 +6,7 @@ each.
     takeover/         a timed model of the take-over by lease, which `scripts/prove` runs
     retries/          a model of `polity run --retries`
     drains/           a model of simultaneous drains beside a run
-    beats/            a timed model of the leases that agents renew in memory
+    heartbeats/            a timed model of the leases that agents renew in memory
     search            breadth-first search, for all of them
     ids               ids of operations, and the orders in which ballots can be
     ways              Serf queries and direct connections

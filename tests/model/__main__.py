@@ -4,7 +4,7 @@ have.
 Without names it explores the cases of CI, with `--full` also those that take minutes. A name such as
 `1-3/stands` is that of a reconfiguration, here from one voter to three. Messages travel by Serf, unless
 the name ends with `@direct` or `@both-ways`. The exit code is 1 if a promise is broken; the steps that break
-it are printed. Names that start with `beats/` are those of the timed model of beats.
+it are printed. Names that start with `heartbeats/` are those of the timed model of beats.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.model import parallel
-from tests.model.beats import cases as beats
-from tests.model.beats.space import check
+from tests.model.heartbeats import cases as heartbeats
+from tests.model.heartbeats.space import check
 from tests.model.search import Result
 
-Case = parallel.Case | beats.Case
-CI: tuple[Case, ...] = (*parallel.CI, *beats.SMALL)
-FULL: tuple[Case, ...] = (*parallel.FULL, *beats.LARGE)
+Case = parallel.Case | heartbeats.Case
+CI: tuple[Case, ...] = (*parallel.CI, *heartbeats.SMALL)
+FULL: tuple[Case, ...] = (*parallel.FULL, *heartbeats.LARGE)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -47,10 +47,10 @@ def _names(cases: Sequence[Case]) -> str:
 
 
 def _explore(cases: Sequence[Case], *, processes: int) -> Iterator[tuple[Case, str, Result]]:
-    with_ballots = [case for case in cases if not isinstance(case, beats.Case)]
+    with_ballots = [case for case in cases if not isinstance(case, heartbeats.Case)]
     for case, order, result in parallel.explore_all(with_ballots, processes=processes):
         yield case, f" (ballots {case.name_order(order)}{case.bound})", result
-    yield from ((case, "", check(case)) for case in cases if isinstance(case, beats.Case))
+    yield from ((case, "", check(case)) for case in cases if isinstance(case, heartbeats.Case))
 
 
 def _report(cases: Sequence[Case], *, processes: int) -> int:

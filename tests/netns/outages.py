@@ -6,8 +6,8 @@ from contextlib import contextmanager
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import boottime_s
-from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, date_leases_before_boot
+from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.cluster.waiters import waiting
 from tests.netns.cluster import NetCluster
 from tests.netns.supervised_runs import SupervisedRuns
@@ -52,7 +52,7 @@ def wait_until_steady(runs):
 def outage_s(runs, fault, lease_s=LEASE_S):
     """Seconds from a fault of the holder's host until the service starts on another host."""
     victim = wait_until_steady(runs)
-    wait_for_beats(runs.cluster.nodes, ROLE)
+    wait_for_heartbeats(runs.cluster.nodes, ROLE)
     time.sleep(random.random())  # at any moment between two renewals
     began_s = boottime_s()
     runs.cluster.isolate(victim)  # before the kill, so that no process can say goodbye

@@ -24,15 +24,23 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import boottime_s
 from tests.checkers.runs import Verdict
-from tests.cluster.beats import lives_by_beats
 from tests.cluster.commands import OK, ask, date_leases_before_boot, ledger_of
+from tests.cluster.heartbeats import lives_by_heartbeats
 from tests.netns.cluster import NetCluster, NetNode
 from tests.netns.slot_jobs import SlotJobs
 from tests.netns.supervised_runs import TEND, SupervisedRuns, config
 from tests.support import hooks
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
-from tests.support.releases import BEFORE_BEATS, BEFORE_TAKE_OVER, ROOT, exported, install, replace_agent, use
+from tests.support.releases import (
+    BEFORE_HEARTBEATS,
+    BEFORE_TAKE_OVER,
+    ROOT,
+    exported,
+    install,
+    replace_agent,
+    use,
+)
 
 Attack = Callable[[str], None]
 POSTS = {"job": ("n1", "n2", "n3"), "chore": ("n3", "n4", "n5")}
@@ -43,7 +51,7 @@ SHORT_LEASE = ("--lease", "2")
 OLDEST_NODE = "n2"
 """Its agent and its runs are those of BEFORE_TAKE_OVER."""
 OLD_RUNS_NODE = "n5"
-"""Its runs are those of BEFORE_BEATS, beside today's agent."""
+"""Its runs are those of BEFORE_HEARTBEATS, beside today's agent."""
 TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
@@ -57,9 +65,9 @@ _LOOK_S = 0.1
 _LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
 _WAIT_LIMIT_S = 150.0
 """Old releases answer with the bound of the beats, and a change of the voters lengthens it."""
-_BEATS_S = 4.0
+_HEARTBEATS_S = 4.0
 """How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
-_FIRST_BEATS_S, _CALM_S = 30.0, 240.0
+_FIRST_HEARTBEATS_S, _CALM_S = 30.0, 240.0
 """On a busy machine beats are late, and holders renew by the disks. So until a fault has hit a holder that
 only beats renew, each fault waits longer, and the storm goes on."""
 
@@ -124,8 +132,10 @@ class FaultInjector:
         until_s = time.monotonic() + seconds
         count = 0
         while time.monotonic() < until_s + (0 if self.beaten else _CALM_S) or not is_enough():
-            self._wait(_BEATS_S if self.beaten or not count else _FIRST_BEATS_S, self._has_beats)
-            self.beaten += self._has_beats()
+            self._wait(
+                _HEARTBEATS_S if self.beaten or not count else _FIRST_HEARTBEATS_S, self._has_heartbeats
+            )
+            self.beaten += self._has_heartbeats()
             kinds, lasts_s = (self._short, SHORT_S) if count % 3 else (self._long, LONG_S)
             with self._change_of_voters() if self._changes_voters else contextlib.nullcontext():
                 for role in POSTS:
@@ -174,9 +184,9 @@ class FaultInjector:
         if self._changes_voters and node.name == OLD_RUNS_NODE and node.voter_pid is None:
             replace_agent(node, ROOT)
 
-    def _has_beats(self) -> bool:
+    def _has_heartbeats(self) -> bool:
         ledgers = [ledger_of(node) for node in self._runs.cluster.nodes]
-        return any(sum(lives_by_beats(ledger, role) for ledger in ledgers) >= 3 for role in POSTS)
+        return any(sum(lives_by_heartbeats(ledger, role) for ledger in ledgers) >= 3 for role in POSTS)
 
     def _wait(self, seconds: float, is_over: Callable[[], bool] = lambda: False) -> None:
         """Waits, and restarts ended runs on running machines, like systemd."""
@@ -324,7 +334,7 @@ def runs_storm(
     """
     env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
     env |= stallable(folder)
-    releases = [exported(commit, folder) for commit in (BEFORE_TAKE_OVER, BEFORE_BEATS) if take_over]
+    releases = [exported(commit, folder) for commit in (BEFORE_TAKE_OVER, BEFORE_HEARTBEATS) if take_over]
     bounds = SHORT_LEASE if take_over else BOUNDS
     with (
         NetCluster(5, env=env, serf_config=hooks.SERF_CONFIG) as cluster,

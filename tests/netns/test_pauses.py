@@ -13,8 +13,8 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import boottime_s
 from tests.checkers.runs import Event
-from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, ask
+from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.netns.cluster import NetCluster
 from tests.netns.supervised_runs import SupervisedRuns, config
 
@@ -36,13 +36,13 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
     with NetCluster(7, env=env) as cluster, SupervisedRuns(cluster, tmp_path, nodes_of, BOUNDS) as runs:
         assert cluster["n1"].polity("found", "--expect", "7", "--wait").returncode == OK
 
-        def beats(role: str, name: str, kind: str = "beat") -> list[Event]:
+        def heartbeats(role: str, name: str, kind: str = "beat") -> list[Event]:
             return [e for e in runs.events() if (e.role, e.node, e.kind) == (role, name, kind)]
 
         runs.restart(*HOLDERS.values())
-        wait_for(lambda: all(beats(*item) for item in HOLDERS.items()), 60, "all roles to be run")
+        wait_for(lambda: all(heartbeats(*item) for item in HOLDERS.items()), 60, "all roles to be run")
         runs.restart("n2")
-        wait_for_beats(cluster.nodes, *HOLDERS)
+        wait_for_heartbeats(cluster.nodes, *HOLDERS)
         (watchdog,) = runs.pids("n4", "watchdog")
         runs.pause("n4", "watchdog")
         runs.pause("n3", "runner")
@@ -53,13 +53,15 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
         assert ask(cluster["n2"], "recall", "watchdog").code == OK
         try:
             for role in ("machine", "serf"):
-                wait_for(lambda role=role: beats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")
-            assert not beats("runner", "n2"), "its node and the process that gives the role back are there"
+                wait_for(lambda role=role: heartbeats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")
+            assert not heartbeats("runner", "n2"), (
+                "its node and the process that gives the role back are there"
+            )
             time.sleep(max(0.0, asleep_s + ASLEEP_S - boottime_s()))
 
             # Resume in the worst order: first the command, which does not know that it must end.
             runs.resume("n1", wake=("command",))
-            wait_for(lambda: beats("machine", "n1", "refused"), 20, "the guard to refuse the old holder")
+            wait_for(lambda: heartbeats("machine", "n1", "refused"), 20, "the guard to refuse the old holder")
             runs.resume("n1", wake=("watchdog",))
             woken_s = boottime_s()
             wait_for(lambda: not runs.pids("n1", "command"), 10, "the command to be ended")
@@ -67,21 +69,21 @@ def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_pat
             runs.resume("n3")
             cluster["n5"].resume()
             cluster["n6"].resume()
-            wait_for(lambda: beats("runner", "n2"), 30, "the runner to give back what it held")
+            wait_for(lambda: heartbeats("runner", "n2"), 30, "the runner to give back what it held")
         except BaseException:
             print(runs.evidence())
             raise
 
-        successor_s = beats("machine", "n2")[0].at  # of a role with the same lease
-        assert beats("runner", "n3")[-1].at < successor_s, "the watchdog needs no runner"
+        successor_s = heartbeats("machine", "n2")[0].at  # of a role with the same lease
+        assert heartbeats("runner", "n3")[-1].at < successor_s, "the watchdog needs no runner"
         # The polity agent carries the renewals, until the failover table recalls the role.
-        assert asleep_s + TAKEOVER_S < beats("serf", "n5")[-1].at < beats("serf", "n2")[0].at
-        assert beats("watchdog", "n4")[-1].at < successor_s, "the runner needs no watchdog"
+        assert asleep_s + TAKEOVER_S < heartbeats("serf", "n5")[-1].at < heartbeats("serf", "n2")[0].at
+        assert heartbeats("watchdog", "n4")[-1].at < successor_s, "the runner needs no watchdog"
         assert not Path(f"/proc/{watchdog}").exists(), (
             "the watchdog must be killed with the command that it did not end"
         )
         assert len({e.run for e in runs.events() if e.role == "agent"}) == 1, "it must have run all the time"
-        assert beats("agent", "n6")[-1].at > woken_s
+        assert heartbeats("agent", "n6")[-1].at > woken_s
         # The command ran until the test resumed its watchdog, but could not write to the guarded resource.
         asleep = [pause.ended for pause in runs.pauses]
         verdict = runs.evaluate(instant_s=woken_s + BUSY_S - min(asleep))

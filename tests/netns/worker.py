@@ -16,7 +16,7 @@ import subprocess
 import sys
 import time
 
-BEAT_S = 0.025
+HEARTBEAT_S = 0.025
 WRITE_EVERY_S = 0.5
 _WRITE = 'read -r up _ </proc/uptime; printf \'\\n%s "at": %s}\\n\' "$2" "$up" >>"$1"'
 REFUSED = 3
@@ -53,7 +53,7 @@ def main(history: str, state: str, lasts_s: str = "inf") -> None:
             if writing.returncode == REFUSED:
                 note("refused")
             writing = None
-        time.sleep(BEAT_S)
+        time.sleep(HEARTBEAT_S)
         note("beat")
     note("end")
 

@@ -7,7 +7,7 @@ from polity_cli.run.holder import Holder
 from polity_cli.run.job import HealthCheck
 from tests.planted_bugs.checks import RandomRuns, Runs
 from tests.planted_bugs.registry import bug
-from tests.simulation.runs.beats import with_agents
+from tests.simulation.runs.heartbeats import with_agents
 from tests.simulation.runs.plan import Incident, Kind, draw
 from tests.simulation.runs.takeover_bugs import service
 

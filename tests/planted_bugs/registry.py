@@ -52,7 +52,7 @@ def all_bugs() -> dict[str, Bug]:
         "harmless_reconfiguration",
         "horizon",
         "ways",
-        "beats",
+        "heartbeats",
         "holder",
         "take_over",
         "outside_work",

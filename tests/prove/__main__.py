@@ -18,10 +18,10 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.model.beats import cases as beat_cases
-from tests.model.beats.space import check as check_beats
 from tests.model.drains import cases as drain_cases
 from tests.model.drains.space import check as check_drains
+from tests.model.heartbeats import cases as heartbeat_cases
+from tests.model.heartbeats.space import check as check_heartbeats
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
 from tests.model.retries import cases as retry_cases
 from tests.model.retries.space import check as check_retries
@@ -41,7 +41,7 @@ from tests.simulation.runs import (
     status,
     status_bugs,
 )
-from tests.simulation.runs.beats import DRAWS
+from tests.simulation.runs.heartbeats import DRAWS
 from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.retries import failure_of
 
@@ -60,7 +60,7 @@ def _models(args: argparse.Namespace) -> Iterator[Row]:
     yield from retries(args.retries, with_bugs=not args.without_bugs, jobs=args.jobs)
     yield from modelled("D1, D2", "drains", drain_cases, check_drains, args)
     yield from modelled("T1-T4", "take-over", takeover_cases, check_takeover, args)
-    yield from modelled("B1, B2", "beats", beat_cases, check_beats, args)
+    yield from modelled("B1, B2", "beats", heartbeat_cases, check_heartbeats, args)
 
 
 def _protocol(args: argparse.Namespace) -> Iterator[Row]:
@@ -74,7 +74,7 @@ def _protocol(args: argparse.Namespace) -> Iterator[Row]:
 
 
 def _work(args: argparse.Namespace) -> Iterator[Row]:
-    yield from beats(args.beats, jobs=args.jobs)
+    yield from heartbeats(args.beats, jobs=args.jobs)
     yield from service_groups(args.ties, jobs=args.jobs)
     yield from outages(args.status, with_bugs=not args.without_bugs, jobs=args.jobs)
     yield from evidence(args.green, with_bugs=not args.without_bugs, jobs=args.jobs)
@@ -193,7 +193,7 @@ def scripts(count: int) -> Iterator[Row]:
     yield Row("S1-S3, S5: random scripts about a forgotten role", found.effort, result, not found.violation)
 
 
-def beats(count: int, *, jobs: int) -> Iterator[Row]:
+def heartbeats(count: int, *, jobs: int) -> Iterator[Row]:
     checks = [RandomRuns(draw, count) for draw in DRAWS.values()]
     with multiprocessing.get_context("fork").Pool(jobs) as pool:
         for name, found in zip(DRAWS, pool.imap(RandomRuns.run, checks), strict=True):

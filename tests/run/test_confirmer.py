@@ -18,7 +18,7 @@ from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec
 from tests.run.jobs import held_role
 from tests.simulator.dialer import GivenLedger, NoNews
-from tests.support.beats import Agent, Machine
+from tests.support.heartbeats import Agent, Machine
 from tests.support.ledgers import Child
 from tests.voter.voters import POLITY, accept
 
@@ -47,7 +47,7 @@ class World(Dialer, NoNews):
         opened.callback(self.held.lock.close)
         self.enter(1)
         self.old, self.silent, self.has_agent, self.free_threads = set(), set(), True, 100
-        self.threads, self.renewers, self.beats, self.confirmers = [], [], [], []
+        self.threads, self.renewers, self.heartbeats, self.confirmers = [], [], [], []
         self._events, self._order, self._answers, self._news = [], count(), [], {}
 
     @property
@@ -116,15 +116,17 @@ class World(Dialer, NoNews):
     # The link and the news
 
     def ask(self, data, nodes):
-        self.beats.append((self.now_s, [lease.role for lease in codec.decode_with_serials(data)[0].leases]))
+        self.heartbeats.append(
+            (self.now_s, [lease.role for lease in codec.decode_with_serials(data)[0].leases])
+        )
         for node in set(nodes) - self.silent:
             reply = None if node in self.old else self.agents[node].voter.answer(data)
-            self.at(self.now_s + self.round_trip_s, self._answers.append, (len(self.beats), node, reply))
+            self.at(self.now_s + self.round_trip_s, self._answers.append, (len(self.heartbeats), node, reply))
         if self.has_notices:
             self._answers += [(NOTICE, node, None) for node in self.silent]
             for number in range(1, 1 + int(self.round_trip_s / HEARTBEAT_S)):
                 self.at(self.now_s + number * HEARTBEAT_S, self._answers.append, (NOTICE, "", None))
-        return len(self.beats)
+        return len(self.heartbeats)
 
     def next(self):
         return self._answers.pop(0) if self._answers else None
@@ -175,7 +177,7 @@ def test_a_role_is_confirmed_by_two_beats_in_each_quarter_of_its_lease(world):
     confirmed_s = world.hold()
     world.run(11)
     assert (confirmed_s[1:], world.renewers) == ([2.5, 5, 7.5, 10], [])
-    assert [at_s for at_s, _ in world.beats[-4:]] == [7.5, 7.51, 10, 10.01]
+    assert [at_s for at_s, _ in world.heartbeats[-4:]] == [7.5, 7.51, 10, 10.01]
 
 
 def test_many_roles_share_one_thread_and_their_beats(world):
@@ -185,7 +187,7 @@ def test_many_roles_share_one_thread_and_their_beats(world):
         world.at(0.3 * number, lambda role=role: confirmed.append(world.hold(role)))
     world.run(8)
     assert (len(world.threads), world.renewers) == (1, [])
-    assert [it for it in world.beats if it[0] > 7] == [(7.5, roles), (7.51, roles)]
+    assert [it for it in world.heartbeats if it[0] > 7] == [(7.5, roles), (7.51, roles)]
     assert [it[-1] for it in confirmed] == [7.5] * 5
 
 
@@ -243,7 +245,7 @@ def test_a_role_that_goes_on_without_a_quorum_beats_calmly_and_is_confirmed_soon
     world.at(3, world.old.update, NODES[1:])
     world.at(40, world.old.clear)
     world.run(41.2)
-    assert sum(10 <= at_s < 40 for at_s, _ in world.beats) <= 60
+    assert sum(10 <= at_s < 40 for at_s, _ in world.heartbeats) <= 60
     assert confirmed_s[-1] > 40
 
 
@@ -261,7 +263,7 @@ def test_agents_of_earlier_versions_get_few_beats(world):
     world.hold(bounds=Bounds.of_lease(2))
     world.old.update(NODES[1:])
     world.run(60)
-    assert all(later - earlier >= 5 for (earlier, _), (later, _) in pairwise(world.beats[-5:]))
+    assert all(later - earlier >= 5 for (earlier, _), (later, _) in pairwise(world.heartbeats[-5:]))
 
 
 @pytest.mark.parametrize("why", ["no agent", "a long lease", "a joint epoch"])
@@ -272,7 +274,7 @@ def test_a_role_that_cannot_beat_gets_a_renewer_at_its_first_check(world, why):
     bounds = Bounds.of_lease(61) if why == "a long lease" else TEN
     world.hold(bounds=bounds)
     world.run(20)
-    assert (world.beats, [it.started_s for it in world.renewers]) == ([], [bounds.check_s])
+    assert (world.heartbeats, [it.started_s for it in world.renewers]) == ([], [bounds.check_s])
 
 
 def test_news_of_a_later_term_has_a_quorum_asked_at_once(world):
@@ -306,7 +308,7 @@ def test_a_stopped_role_is_beaten_no_more(world):
     world.hold("other")
     world.at(5.005, world.confirmers[0].stop)
     world.run(8)
-    assert [roles for at_s, roles in world.beats if at_s > 5] == [["other"]] * 3
+    assert [roles for at_s, roles in world.heartbeats if at_s > 5] == [["other"]] * 3
 
 
 def test_the_thread_ends_with_the_last_role_and_the_next_role_gets_another(world):

@@ -85,7 +85,7 @@ class MemoryLedger(Ledger):
         if polity == self._me.polity:
             self._ends[role] = max(term, self.last_end(role))
 
-    def is_beaten(self, role: str) -> bool:
+    def has_heartbeats(self, role: str) -> bool:
         return False
 
     def give_lease(self, query):

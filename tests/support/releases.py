@@ -41,7 +41,7 @@ BEFORE_TAKE_OVER = "290e780"
 """A release whose runs neither mark their tenures nor queue."""
 WITH_HORIZONS = "290e780"
 """A release whose changes of the electorate delete forgotten roles, and raise the horizon."""
-BEFORE_BEATS = "eca6b01"
+BEFORE_HEARTBEATS = "eca6b01"
 """A release whose runs take over by `--lease`, and renew only by commits."""
 
 

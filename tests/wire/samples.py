@@ -53,7 +53,7 @@ LARGEST: dict[type, m.Message | m.Reply] = {
     m.ListLeases: m.ListLeases(ID, ID, EPOCH),
     m.RenewMany: m.RenewMany(ID, ID, EPOCH, (LEASE,) * 2),
     m.Beat: m.Beat(ID, ID, EPOCH, (LEASE,) * 2),
-    m.BeatReply: m.BeatReply(ID, ID, ID, EPOCH, b"\1" * m.MOST_BEATEN, m.MAX_SERIAL),
+    m.BeatReply: m.BeatReply(ID, ID, ID, EPOCH, b"\1" * m.MAX_LEASES_PER_HEARTBEAT, m.MAX_SERIAL),
     m.LeaseList: m.LeaseList(ID, ID, ID, EPOCH, (LEASE,) * 2, m.MAX_SERIAL),
     m.AskQueue: m.AskQueue(ID, ID, ROLE),
     m.AskExcerpt: m.AskExcerpt(ID, ID, ROLE, Place(NODE, 100, MAX_TERM, 10**6)),

@@ -76,7 +76,7 @@ _LOOK_AGAIN_S = 1.0
 """Messages to unreachable nodes trigger a poll at most this often."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
-_BEAT_LINK_IDLE_S = 60.0
+_HEARTBEAT_LINK_IDLE_S = 60.0
 """Longer than the time between two beats of any lease."""
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
@@ -98,7 +98,7 @@ class Exchange:
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
-    directly. Neither it nor `answer_beat` may block. `lender` handles the calls of `../lending.py`.
+    directly. Neither it nor `answer_heartbeat` may block. `lender` handles the calls of `../lending.py`.
     `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`. `publish` gets the
     endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
     """
@@ -117,12 +117,12 @@ class Exchange:
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
         lender: RunFileProvider | None = None,
-        answer_beat: Callable[[bytes], bytes] = lambda message: b"",
+        answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: Mapping[str, Topic] | None = None,
         listen_to_run: Callable[[], AbstractContextManager[_Tell]] = lambda: nullcontext(lambda *_: None),
     ) -> None:
         self._listen_to_run = listen_to_run
-        self._answer_beat = answer_beat
+        self._answer_heartbeat = answer_heartbeat
         self._lender = lender
         self._publish = publish
         self._files_worker = Worker("exchange-run-files")
@@ -141,7 +141,7 @@ class Exchange:
         self._serf_worker = Worker("exchange-directory")
         self._client_context = client_context()
         self._links: dict[str, Link] = {}
-        self._beat_links: dict[str, Link] = {}
+        self._heartbeat_links: dict[str, Link] = {}
         """Separate links for heartbeats and status requests.
 
         A peer stops reading the main link while votes are waiting for its disk.
@@ -313,7 +313,7 @@ class Exchange:
                 del self._outdated[peer.endpoint]
             if node not in self._links:
                 self._links[node] = Link(peer, self._client_context, self._tasks)
-        self._update_beat_links()
+        self._update_heartbeat_links()
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
         self._reachability.update(view)
@@ -327,12 +327,12 @@ class Exchange:
             for link in self._voter_links().values():
                 link.open()  # so that no message waits for a handshake
 
-    def _update_beat_links(self) -> None:
-        for node, link in list(self._beat_links.items()):
+    def _update_heartbeat_links(self) -> None:
+        for node, link in list(self._heartbeat_links.items()):
             if node in self._links and link.follow(self._links[node].peer):
-                link.close_if_idle(_BEAT_LINK_IDLE_S)
+                link.close_if_idle(_HEARTBEAT_LINK_IDLE_S)
             else:
-                self._beat_links.pop(node).close()
+                self._heartbeat_links.pop(node).close()
 
     def _voter_links(self) -> dict[str, Link]:
         return {node: link for node, link in self._links.items() if node not in self._non_voters}
@@ -348,7 +348,7 @@ class Exchange:
 
         The holder decides how long to wait.
         """
-        link = self._beat_links.get(node)
+        link = self._heartbeat_links.get(node)
         return "" if link is None else link.fault()
 
     def _keeps_unlisted(self, node: str) -> bool:
@@ -470,9 +470,9 @@ class Exchange:
             forward(node, answer)
 
         for node in nodes:
-            if node != self._node and node in self._links and node not in self._beat_links:
-                self._beat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
-            link = self._beat_links.get(node)
+            if node != self._node and node in self._links and node not in self._heartbeat_links:
+                self._heartbeat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
+            link = self._heartbeat_links.get(node)
             if node == self._node:
                 self._answer(message, partial(forward, node))
             elif link is None or not (self._links[node].may_connect or self._links[node].is_connected):
@@ -550,7 +550,7 @@ class Exchange:
         elif message.startswith(ASK_STATUS):
             self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
         elif is_kind(message, Beat):
-            reply(self._answer_beat(message))
+            reply(self._answer_heartbeat(message))
         elif is_about_many(message):
             self._bulk_voter.ask(message, reply)
         elif is_announcement(message):

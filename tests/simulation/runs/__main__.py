@@ -2,7 +2,7 @@
 
 `python -m tests.simulation.runs --random COUNT` simulates many, with the seeds from `--first-seed` on, and
 stops at the first that fails (exit code 1). `--weeks` simulates weeks of hourly and nightly jobs instead,
-and `--beats KIND` the schedules of `beats.py`.
+and `--beats KIND` the schedules of `heartbeats.py`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import argparse
 import sys
 
 from tests.checkers.operation import Violation
-from tests.simulation.runs.beats import DRAWS
+from tests.simulation.runs.heartbeats import DRAWS
 from tests.simulation.runs.schedule import simulate, simulate_many
 from tests.simulation.runs.week import simulate_week
 

@@ -1,4 +1,4 @@
-"""The processes that answer for a voter: its agent, with the shipped `BeatVoter`, and its hook.
+"""The processes that answer for a voter: its agent, with the shipped `HeartbeatVoter`, and its hook.
 
 Only the answers of today's agent have the memory of the beats. A hook answers Serf's queries whenever no
 agent runs, and half of them if it is installed beside the agent.
@@ -10,8 +10,8 @@ from contextlib import closing
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.consensus import messages as m
 from polity_cli.system.stop import Stop
-from polity_cli.voter.beats import BeatVoter
 from polity_cli.voter.events import Voter
+from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
@@ -23,13 +23,13 @@ from tests.simulator.network import SimNet
 
 
 class Host:
-    """What answers on one node. `beats` is None unless today's agent runs."""
+    """What answers on one node. `heartbeats` is None unless today's agent runs."""
 
     def __init__(self, net, machines, ledger):
         self.node = ledger.node
         self.agent_version = self.hook_version = TODAY
         self.has_hook_beside = False
-        self.beats = None
+        self.heartbeats = None
         self.disk = Disk(net, ledger._db)
         self._net = net
         self._machines = machines
@@ -41,11 +41,11 @@ class Host:
 
     def start_agent(self):
         if self.agent_version == TODAY:
-            beats, stop = self.beats, self._stop = BeatVoter(self._notify), Stop()
-            self._spawn("beats", lambda: _keep_beats(beats, self._ledger, stop))
+            heartbeats, stop = self.heartbeats, self._stop = HeartbeatVoter(self._notify), Stop()
+            self._spawn("beats", lambda: _keep_heartbeats(heartbeats, self._ledger, stop))
 
     def end_agent(self, *, is_orderly=False):
-        self.beats = None
+        self.heartbeats = None
         self._stop.set()
         if not is_orderly:
             self.kill()
@@ -67,14 +67,14 @@ class Host:
     def reader(self, is_agent, ledger=None):
         """The ledger as the agent or the hook sees it."""
         seen = seen_by(self.agent_version if is_agent else self.hook_version, ledger or self._ledger)
-        if is_agent and self.beats is not None:
-            seen.memory = self.beats.memory
+        if is_agent and self.heartbeats is not None:
+            seen.memory = self.heartbeats.memory
         return seen
 
     def receive(self, parcel):
         self._machines.answering = self.node
         if codec.is_kind(parcel.data, m.Beat):
-            self._reply(parcel, self.beats.answer(parcel.data) if self.beats else b"")
+            self._reply(parcel, self.heartbeats.answer(parcel.data) if self.heartbeats else b"")
         elif parcel.route in self._waiting:
             self._waiting[parcel.route].append(parcel)
         elif self.disk.is_idle:
@@ -126,12 +126,12 @@ class Host:
 _QUIET = logging.Logger("voter", logging.CRITICAL)
 
 
-def _keep_beats(beats, ledger, stop):
+def _keep_heartbeats(heartbeats, ledger, stop):
     try:
-        beats.run(ledger.path, ledger.node, stop)
+        heartbeats.run(ledger.path, ledger.node, stop)
     finally:
-        if beats._reader is not None:
-            beats._reader.close()
+        if heartbeats._reader is not None:
+            heartbeats._reader.close()
 
 
 class HostNet(SimNet):

@@ -77,8 +77,8 @@ class CoverChecker(Observer):
         except codec.Garbled:  # 4a22099b answers `RenewMany` with the negative term of a bound
             return
         if isinstance(answer, m.BeatReply):
-            beat, _ = codec.decode_with_serials(parcel.data, REPLY_BYTES)
-            for lease, is_kept in zip(beat.leases, answer.kept, strict=True):
+            heartbeat, _ = codec.decode_with_serials(parcel.data, REPLY_BYTES)
+            for lease, is_kept in zip(heartbeat.leases, answer.kept, strict=True):
                 if is_kept:
                     kept[lease.role, lease.term] = now_s + (lease.left_ms - 2) / 1000 / rate
         elif isinstance(answer, m.Lease) and is_joint_epoch(answer.epoch):

@@ -147,7 +147,7 @@ class Environment:
         play_disks(patch, self.net.disk_of)
         has_agent = Follower.has_agent.fget
         patch.setattr(Follower, "has_agent", property(lambda it: has_agent(it) and not self.is_earlier()))
-        patch.setattr(confirmer, "_beaters", {})
+        patch.setattr(confirmer, "_heartbeat_threads", {})
         patch.setattr(Client, "dialer", _Dialer(self))
         patch.setattr(Stop, "wait", lambda *arguments, **options: self._wait(*arguments, **options))
         patch.setattr(runner, "WatchdogLink", FakeLink)
@@ -253,7 +253,7 @@ class _Dialer(SimDialer):
         parent.threads.append(Process(self._environment.net, name, parent.node, work, home=parent.home))
 
     def link(self, agent, node):
-        return _BeatLink(self._environment, node)
+        return _HeartbeatLink(self._environment, node)
 
     def news(self, agent, node):
         return SimNews(self._environment, node)
@@ -265,7 +265,7 @@ class _Dialer(SimDialer):
         return GivenLedger(lambda: ledger)
 
 
-class _BeatLink(SimLink):
+class _HeartbeatLink(SimLink):
     def __init__(self, environment, node):
         self._port = _Port(environment, node)
         self._rate = environment.machines.rate(node)

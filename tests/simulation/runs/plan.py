@@ -50,8 +50,8 @@ class RunPlan(NamedTuple):
 
     If `in_container`, the run has a container of its own: it ignores the locks of other runs, and finds no
     ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
-    Unless it `beats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop it.
-    If it `is_block`, it is a block of Python in a program.
+    Unless it `heartbeats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop
+    it. If it `is_block`, it is a block of Python in a program.
 
     With `health`, the checks fail from `sick_after_s` after the start. From `stuck_after_s` on, the runner's
     main thread hangs until it gets TERM, while its other threads go on.
@@ -80,7 +80,7 @@ class RunPlan(NamedTuple):
     is_old: bool = False
     stalls: tuple[Stall, ...] = ()
     seats: int = 1
-    beats: bool = True
+    heartbeats: bool = True
     is_healthy: bool = False
     is_block: bool = False
     health: HealthCheck | None = None

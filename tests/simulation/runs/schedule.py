@@ -177,7 +177,7 @@ class Simulation:
             )
 
     def _add(self, plan: RunPlan, name: str) -> Call:
-        if plan.is_old or not plan.beats:
+        if plan.is_old or not plan.heartbeats:
             self.environment.earlier_programs.add(name)
         kind = Block if plan.is_block else Call
         self.calls.append(kind(self.environment, plan, name, self._note, self._on_end))

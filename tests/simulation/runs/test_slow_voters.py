@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from polity_cli.client import waiters
-from polity_cli.client.beats import SentBeat
+from polity_cli.client.heartbeats import SentHeartbeat
 from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from tests.simulation.runs.crowd import VOTERS, Crowd
 from tests.simulation.runs.schedule import IN_MEMORY
@@ -71,7 +71,7 @@ def test_slow_voters_get_at_most_twice_the_messages_and_none_by_serf(size):
 
 
 AMPLIFIERS = {
-    "a late beat gets a renewer": (SentBeat, "expects_quorum", False),
+    "a late beat gets a renewer": (SentHeartbeat, "expects_quorum", False),
     "a standby gives its hint up": (waiters, "_is_in_vain", lambda session, most, sends: sends >= most),
 }
 

@@ -15,7 +15,7 @@ _RESTART = "UPDATE lease SET at_ms = ?1, boot = ?2 WHERE boot NOT IN ('', ?2) AN
 
 class _Today(Ledger):
     unknown = (m.Beat,)
-    """The messages that get no answer. Today's agent gives beats to its `BeatVoter`."""
+    """The messages that get no answer. Today's agent gives beats to its `HeartbeatVoter`."""
 
     def close(self):
         """The connection belongs to another ledger."""
@@ -39,7 +39,7 @@ class _Aging(_Today):
         _, term, left_ms = self._rows("role = ?", role).get(role, (None, 0, 0))
         return super()._queue(role, tenure)._replace(lease_term=term, lease_ms=left_ms)
 
-    def is_beaten(self, role):
+    def has_heartbeats(self, role):
         return False
 
     def running_leases(self):

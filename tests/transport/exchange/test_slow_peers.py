@@ -20,7 +20,7 @@ from polity_cli.wire import codec
 from tests.transport.agents import TAG, FakeSerf, agents, answers
 from tests.transport.exchange.messages import READ
 
-BEAT = codec.encode(m.Beat(b"attempt1", b"polity-1", 1, ()))
+HEARTBEAT = codec.encode(m.Beat(b"attempt1", b"polity-1", 1, ()))
 
 
 @pytest.fixture
@@ -36,13 +36,13 @@ def process(fast, tmp_path, monkeypatch):
 
 
 def test_a_holder_gets_heartbeats_until_the_path_breaks(process, monkeypatch):
-    process.ask(BEAT, ["n2"])
+    process.ask(HEARTBEAT, ["n2"])
     assert [wait_for(process.next, 20, "a notice") for _ in range(5)] == [(NOTICE, "", None)] * 5
     monkeypatch.setattr(Path, "fault", lambda path: "packets were lost")
     wait_for(lambda: process.next() == (NOTICE, "n2", None), 20, "word of the broken path")
 
 
-@pytest.mark.parametrize("message", [BEAT, READ, question("report", {})], ids=["beat", "read", "report"])
+@pytest.mark.parametrize("message", [HEARTBEAT, READ, question("report", {})], ids=["beat", "read", "report"])
 def test_questions_do_not_pile_up_at_an_agent_that_hangs(process, monkeypatch, message):
     monkeypatch.setattr(silence, "HUNG_S", 0.01)
     monkeypatch.setattr(link, "_LOST_AFTER_S", 600)

@@ -31,5 +31,5 @@ def during_stop(lock: LeaseFacts | None, kill_at_s: float, now_s: float) -> Time
 
 def next_renewal_s(lock: LeaseFacts, now_s: float) -> float:
     """Return when to renew the virtual IPs while pinned, when no lease confirmation triggers a renewal."""
-    period_s = min(lock.bounds.beat_s, _PINNED_LIFETIME_S / 2)
+    period_s = min(lock.bounds.heartbeat_s, _PINNED_LIFETIME_S / 2)
     return (now_s // period_s + 1) * period_s

@@ -3,8 +3,8 @@
 from contextlib import closing
 
 from polity_cli.consensus import messages as m
-from polity_cli.voter import beats, leases
-from polity_cli.voter.beats import BeatVoter
+from polity_cli.voter import heartbeats, leases
+from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.wire import codec
 from tests.support.ledgers import open_ledger
 from tests.voter.voters import ATTEMPT, POLITY
@@ -15,21 +15,21 @@ class Agent:
 
     def __init__(self, path, opened):
         self.ended = []
-        self.voter = BeatVoter(self.ended.append)
+        self.voter = HeartbeatVoter(self.ended.append)
         self.ledger, self.writer, reader = (opened.enter_context(closing(open_ledger(path))) for _ in "123")
         self.ledger.memory = self.voter.memory
         self.voter.adopt(self.writer, reader)
 
-    def beat(self, *asked, epoch=1):
+    def heartbeat(self, *asked, epoch=1):
         return verdicts(self.voter, *asked, epoch=epoch)
 
     def save_due(self, **options):
         return self.voter.save_due(self.writer, **options)
 
     def keep(self, *asked, epoch=1):
-        self.beat(*asked, epoch=epoch)
+        self.heartbeat(*asked, epoch=epoch)
         self.save_due()
-        assert all(self.beat(*asked, epoch=epoch))
+        assert all(self.heartbeat(*asked, epoch=epoch))
 
 
 def verdicts(voter, *asked, epoch=1):
@@ -40,6 +40,6 @@ def verdicts(voter, *asked, epoch=1):
 class Machine:
     def __init__(self, monkeypatch):
         self.now_s, self.boot = 1000.0, "first"
-        for module in beats, leases:
+        for module in heartbeats, leases:
             monkeypatch.setattr(module, "boottime_s", lambda: self.now_s)
         monkeypatch.setattr(leases, "boot_id", lambda: self.boot)

@@ -1,4 +1,4 @@
-"""Holders confirm by beats in any trouble. `tests/planted_bugs/beats.py` has the planted bugs."""
+"""Holders confirm by beats in any trouble. `tests/planted_bugs/heartbeats.py` has the planted bugs."""
 
 from collections import Counter
 
@@ -7,7 +7,7 @@ import pytest
 from polity_cli.wire import codec
 from tests.checkers.runs import spans
 from tests.simulation.runs.agents import Host
-from tests.simulation.runs.beats import DRAWS, THREE, stalls, with_agents
+from tests.simulation.runs.heartbeats import DRAWS, THREE, stalls, with_agents
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.runs.takeover_bugs import service
@@ -41,14 +41,19 @@ def test_a_holder_runs_on_by_beats_alone_while_all_disks_hang(monkeypatch):
 def test_a_power_cut_is_taken_over_no_later_than_without_beats():
     """A single cut may come just after a beat and long after a renewal, so the cuts span several of both."""
 
-    def gap_s(cut_s, beats):
-        holder, waiter = service(1.0, "n0", 4, beats=beats), service(2.0, "n1", 4, seconds=0.1, beats=beats)
+    def gap_s(cut_s, heartbeats):
+        holder, waiter = (
+            service(1.0, "n0", 4, heartbeats=heartbeats),
+            service(2.0, "n1", 4, seconds=0.1, heartbeats=heartbeats),
+        )
         schedule = with_agents(holder, waiter, Incident(cut_s, "n0", Kind.CRASH))
         return spans(simulate(0, schedule).events)[1].began - cut_s
 
-    by_beats, without = ([gap_s(6.03 + step / 5, beats) for step in range(10)] for beats in (True, False))
-    assert max(by_beats) <= max(without) + 0.02
-    assert sum(by_beats) <= sum(without)
+    by_heartbeats, without = (
+        [gap_s(6.03 + step / 5, heartbeats) for step in range(10)] for heartbeats in (True, False)
+    )
+    assert max(by_heartbeats) <= max(without) + 0.02
+    assert sum(by_heartbeats) <= sum(without)
 
 
 def test_the_note_of_a_dead_agent_does_not_keep_its_waiter_from_a_take_over():

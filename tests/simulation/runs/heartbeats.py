@@ -4,7 +4,7 @@ from math import inf
 from random import Random
 
 from polity_cli.consensus import messages as m
-from polity_cli.voter.beats import STALL_S
+from polity_cli.voter.heartbeats import STALL_S
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, Lag
 from tests.simulation.runs.takeover_bugs import service
@@ -76,7 +76,7 @@ def in_trouble(seed):
     seats, steps = rng.choice((1, 1, 1, 2)), []
     for node in rng.sample(nodes, 3):
         run = service(rng.uniform(0.5, 3.0), node, rng.choice((3, 5, 10)), seats=seats, wait_for_s=25.0)
-        steps.append(run._replace(seconds=rng.choice((6.0, 22.0)), beats=rng.random() < 0.85))
+        steps.append(run._replace(seconds=rng.choice((6.0, 22.0)), heartbeats=rng.random() < 0.85))
     if rng.random() < 0.5:
         steps.append(service(rng.uniform(0.5, 15.0), rng.choice(nodes), 5, role="other", seconds=8.0))
     for _ in range(rng.randrange(2, 7)):
@@ -124,7 +124,7 @@ def on_stalled_disks(seed):
     lease_s = rng.choice((2, 3, 10)) if is_short else 10
     return with_agents(
         service(1.0, holder, lease_s, seconds=at_s + lasts_s + 2, is_healthy=is_short),
-        service(2.0, waiter, lease_s, seconds=0.1, beats=rng.random() < 0.7),
+        service(2.0, waiter, lease_s, seconds=0.1, heartbeats=rng.random() < 0.7),
         *stalls(at_s, rng.sample(THREE, rng.choice((2, 3))), lasts_s, rng.choice(("2", "inf", "inf"))),
         seed=seed,
         rates=_rates(rng, THREE),

@@ -1,4 +1,4 @@
-"""Sends heartbeats through the local agent, and counts the voters that accept them (`voter/beats.py`).
+"""Sends heartbeats through the local agent, and counts the voters that accept them (`voter/heartbeats.py`).
 
 Heartbeats need no session, because they never go through Serf and never wait for a disk.
 """
@@ -16,7 +16,7 @@ from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
 
-class SentBeat:
+class SentHeartbeat:
     """One heartbeat, and the replies received so far."""
 
     def __init__(self, message: m.Beat, electorate: Electorate) -> None:
@@ -58,7 +58,7 @@ class SentBeat:
         ]
 
 
-class BeatSender:
+class HeartbeatSender:
     """Sends heartbeats for one thread.
 
     `serials` passes new ledger serial numbers to the client, and returns all known ones.
@@ -77,9 +77,9 @@ class BeatSender:
         self._number = 0
         self._rollbacks = RollbackDetector({})
 
-    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentBeat:
+    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentHeartbeat:
         """Send a beat to all voters. Answers to earlier beats no longer count."""
-        beat = SentBeat(
+        heartbeat = SentHeartbeat(
             m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate
         )
         while self._link is not None and self._link.next() is not None:
@@ -87,13 +87,13 @@ class BeatSender:
         if self._link is None or not self._link.is_open:
             self._link = self._connect()
         self._rollbacks = RollbackDetector(self._serials(self._rollbacks.new_serials()))
-        self._rollbacks.asked(beat.message.attempt)
+        self._rollbacks.asked(heartbeat.message.attempt)
         if self._link.is_open:
-            data = codec.encode(beat.message, self._rollbacks.serial_entries(), most=REPLY_BYTES)
-            self._number = self._link.ask(data, sorted(beat.silent))
-        return beat
+            data = codec.encode(heartbeat.message, self._rollbacks.serial_entries(), most=REPLY_BYTES)
+            self._number = self._link.ask(data, sorted(heartbeat.silent))
+        return heartbeat
 
-    def listen(self, beat: SentBeat, timeout_s: float) -> bool:
+    def listen(self, heartbeat: SentHeartbeat, timeout_s: float) -> bool:
         """Wait until answers arrive or the time is over, and count those for the latest beat.
 
         Returns whether the agent has sent anything.
@@ -105,15 +105,15 @@ class BeatSender:
             number, node, data = answer
             has_heard = True
             if number == NOTICE and node:
-                beat.doubted.add(node)
+                heartbeat.doubted.add(node)
             elif number == self._number:
-                beat.silent.discard(node)
+                heartbeat.silent.discard(node)
                 with suppress(codec.Garbled):
                     reply = codec.decode_reply(data or b"", REPLY_BYTES)
                     if self._rollbacks.check(node, reply):
-                        beat.count(node, reply)
+                        heartbeat.count(node, reply)
         if not self._link.is_open:
-            beat.silent.clear()
+            heartbeat.silent.clear()
         return has_heard
 
     def close(self) -> None:

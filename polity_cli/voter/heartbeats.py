@@ -23,7 +23,7 @@ from typing import NamedTuple
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.messages import LONGEST_BEATEN_S, RunningLease
+from polity_cli.consensus.messages import MAX_HEARTBEAT_LEASE_S, RunningLease
 from polity_cli.consensus.tenure import is_joint_epoch
 from polity_cli.errors import LedgerError
 from polity_cli.system import locks
@@ -57,7 +57,7 @@ class _LedgerCache(NamedTuple):
     """These prove no rollback."""
 
 
-class BeatVoter:
+class HeartbeatVoter:
     """`answer` belongs to the event loop, and only reads. The other methods belong to a thread that writes.
 
     The agent's other voters need `memory` for their ledgers. `on_end` is called with `places.key_of` a role
@@ -78,29 +78,31 @@ class BeatVoter:
     def answer(self, data: bytes) -> bytes:
         """Return the reply to an encoded `Beat`, or empty bytes."""
         with suppress(codec.Garbled, LedgerError):
-            beat, serial_entries = codec.decode_with_serials(data, REPLY_BYTES)
-            if isinstance(beat, m.Beat) and (reader := self._reader) is not None:
-                return codec.encode(self._answer(reader, beat, serial_entries), most=REPLY_BYTES)
+            heartbeat, serial_entries = codec.decode_with_serials(data, REPLY_BYTES)
+            if isinstance(heartbeat, m.Beat) and (reader := self._reader) is not None:
+                return codec.encode(self._answer(reader, heartbeat, serial_entries), most=REPLY_BYTES)
         return b""
 
-    def _answer(self, reader: Ledger, beat: m.Beat, serial_entries: bytes) -> m.Reply:
+    def _answer(self, reader: Ledger, heartbeat: m.Beat, serial_entries: bytes) -> m.Reply:
         now_ms = _now_ms()
-        recorded = self._record(beat.leases, now_ms)
-        view = self._read(reader, beat.leases)
+        recorded = self._record(heartbeat.leases, now_ms)
+        view = self._read(reader, heartbeat.leases)
         me = view.me
         if serial_entries not in view.serial_entries:
             if reader.is_rolled_back(serial_entries):
                 self._view = None  # the reader's own commit does not change the version
-                return m.Refusal(beat.attempt, *me[:4], m.ROLLED_BACK, me.serial)
+                return m.Refusal(heartbeat.attempt, *me[:4], m.ROLLED_BACK, me.serial)
             view.serial_entries.add(serial_entries)
-        is_in_epoch = (beat.polity, beat.epoch) == (me.polity, me.epoch) and not is_joint_epoch(me.epoch)
+        is_in_epoch = (heartbeat.polity, heartbeat.epoch) == (me.polity, me.epoch) and not is_joint_epoch(
+            me.epoch
+        )
         verdicts = bytes(
             is_in_epoch and view.is_current[lease] and self._is_covered(lease, is_recorded, view, now_ms)
-            for lease, is_recorded in zip(beat.leases, recorded, strict=True)
+            for lease, is_recorded in zip(heartbeat.leases, recorded, strict=True)
         )
         if not all(verdicts):
-            _log_refusals(beat, verdicts, view, is_in_epoch=is_in_epoch)
-        return m.BeatReply(beat.attempt, *me[:3], verdicts, me.serial)
+            _log_refusals(heartbeat, verdicts, view, is_in_epoch=is_in_epoch)
+        return m.BeatReply(heartbeat.attempt, *me[:3], verdicts, me.serial)
 
     def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
         """Restart the leases that are in memory. That does no harm if they are then not kept."""
@@ -237,13 +239,13 @@ class BeatVoter:
         return min(_TICK_S, (first_end_ms - _now_ms()) / 1000)
 
 
-def _log_refusals(beat: m.Beat, verdicts: bytes, view: _LedgerCache, *, is_in_epoch: bool) -> None:
-    for lease, is_kept in zip(beat.leases, verdicts, strict=True):
+def _log_refusals(heartbeat: m.Beat, verdicts: bytes, view: _LedgerCache, *, is_in_epoch: bool) -> None:
+    for lease, is_kept in zip(heartbeat.leases, verdicts, strict=True):
         if is_kept:
             continue
         if not is_in_epoch:
             why = (
-                f"the heartbeat is for voter list version {beat.epoch}, but this voter has version "
+                f"the heartbeat is for voter list version {heartbeat.epoch}, but this voter has version "
                 f"{view.me.epoch}"
             )
         elif not view.is_current[lease]:
@@ -266,7 +268,7 @@ def _log_end(rest: RunningLease) -> None:
 
 def _may_be_kept(lease: RunningLease, register: m.Register) -> bool:
     """A voter that has missed the election may keep the lease: it would not show a later tenure either."""
-    is_usual = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * LONGEST_BEATEN_S
+    is_usual = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * MAX_HEARTBEAT_LEASE_S
     return is_usual and all(
         tenure.term < lease.term or (tenure.term, tenure.holder) == (lease.term, lease.node)
         for tenure in (register.tenure, register.confirmed)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from polity_cli.client.beats import BeatSender
 from polity_cli.client.connect import Dialer
+from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
@@ -35,7 +35,7 @@ class Link:
 class HolderState:
     def __init__(self):
         self.links, self.serials = [], {}
-        self.sender = BeatSender(self._connect, Dialer().randomness(), self._learn)
+        self.sender = HeartbeatSender(self._connect, Dialer().randomness(), self._learn)
         self.send()
 
     def _connect(self):
@@ -47,14 +47,14 @@ class HolderState:
         return self.serials
 
     def send(self):
-        self.beat = self.sender.send(RECORD, [A, B])
+        self.heartbeat = self.sender.send(RECORD, [A, B])
 
     def hear(self, node, data, *, ago=0):
         self.links[-1].answers.append((len(self.links[-1].sent) - ago, node, data))
-        self.sender.listen(self.beat, 0)
+        self.sender.listen(self.heartbeat, 0)
 
     def answer(self, node, verdicts=b"\1\1", **changes):
-        reply = m.BeatReply(self.beat.message.attempt, VOTERS[node], RECORD.polity, 1, verdicts, 5)
+        reply = m.BeatReply(self.heartbeat.message.attempt, VOTERS[node], RECORD.polity, 1, verdicts, 5)
         self.hear(node, codec.encode(reply._replace(**changes)))
 
 
@@ -66,11 +66,11 @@ def holder():
 def test_each_lease_needs_a_quorum_of_its_own(holder):
     holder.answer("n1")
     holder.answer("n1")
-    assert (holder.beat.kept(), holder.beat.silent) == ([], {"n2", "n3"})
+    assert (holder.heartbeat.kept(), holder.heartbeat.silent) == ([], {"n2", "n3"})
     holder.answer("n2", b"\0\1")
-    assert holder.beat.kept() == [B]
+    assert holder.heartbeat.kept() == [B]
     holder.answer("n3", b"\1\0")
-    assert (holder.beat.kept(), holder.beat.silent) == ([A, B], set())
+    assert (holder.heartbeat.kept(), holder.heartbeat.silent) == ([A, B], set())
 
 
 @pytest.mark.parametrize(
@@ -89,26 +89,26 @@ def test_each_lease_needs_a_quorum_of_its_own(holder):
 def test_an_answer_that_does_not_fit_does_not_count(holder, changes):
     holder.answer("n1")
     holder.answer("n2", **changes)
-    assert (holder.beat.kept(), holder.beat.silent) == ([], {"n3"})
+    assert (holder.heartbeat.kept(), holder.heartbeat.silent) == ([], {"n3"})
 
 
 @pytest.mark.parametrize("data", [None, b"", b"nonsense"])
 def test_a_node_that_cannot_answer_is_not_awaited(holder, data):
     holder.hear("n2", data)
-    assert (holder.beat.has_quorum, holder.beat.silent) == (False, {"n1", "n3"})
+    assert (holder.heartbeat.has_quorum, holder.heartbeat.silent) == (False, {"n1", "n3"})
 
 
 def test_the_answer_to_an_earlier_beat_is_ignored(holder):
     holder.send()
     holder.hear("n2", None, ago=1)
-    assert holder.beat.silent == set(VOTERS)
+    assert holder.heartbeat.silent == set(VOTERS)
 
 
 def test_a_voter_whose_serial_fell_counts_no_more(holder):
     for serial, kept in (5, [A, B]), (4, []), (6, []):
         holder.answer("n1")
         holder.answer("n2", serial=serial)
-        assert holder.beat.kept() == kept
+        assert holder.heartbeat.kept() == kept
         holder.send()
     assert holder.serials["n2", VOTERS["n2"]] == ROLLED_BACK
     assert list(serials_for(("n1", VOTERS["n1"]), holder.links[0].sent[-1][1])) == [5]
@@ -116,7 +116,7 @@ def test_a_voter_whose_serial_fell_counts_no_more(holder):
 
 def test_a_closed_link_ends_the_wait_and_is_replaced(holder):
     holder.links[0].is_open = False
-    holder.sender.listen(holder.beat, 0)
-    assert not holder.beat.silent
+    holder.sender.listen(holder.heartbeat, 0)
+    assert not holder.heartbeat.silent
     holder.send()
     assert [len(link.sent) for link in holder.links] == [1, 1]

@@ -5,13 +5,13 @@ from math import inf
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.run import confirmer
-from polity_cli.voter import beats, bound, events, handler, leases
-from polity_cli.voter.beats import BeatVoter
+from polity_cli.voter import bound, events, handler, heartbeats, leases
 from polity_cli.voter.bound import KeptLease
+from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.wire import codec
 from tests.planted_bugs.checks import RandomRuns, Runs
 from tests.planted_bugs.registry import bug
-from tests.simulation.runs.beats import (
+from tests.simulation.runs.heartbeats import (
     FIVE,
     THREE,
     at_all,
@@ -81,7 +81,7 @@ def _under_one_lease_for_all(other_at_s, other_s):
         "R2",
     )
 )
-def one_beat_confirms(patch):
+def one_heartbeat_confirms(patch):
     patch.setattr(confirmer, "range", lambda count: range(1), raising=False)
 
 
@@ -90,30 +90,34 @@ def one_beat_confirms(patch):
 
 @bug(Runs(with_agents(service(1.0, "n0", 10, seconds=80.0), *stalls(8.0, THREE, 70.0)), "B1"), DISKS)
 def a_beat_ignores_the_bound(patch):
-    shipped = BeatVoter._is_covered
+    shipped = HeartbeatVoter._is_covered
 
     def is_covered(self, lease, is_recorded, view, now_ms):
         return shipped(self, lease, is_recorded, view, now_ms) or (is_recorded and lease in view.notes)
 
-    patch.setattr(BeatVoter, "_is_covered", is_covered)
+    patch.setattr(HeartbeatVoter, "_is_covered", is_covered)
 
 
 @bug(Runs(with_agents(_HOLDER, *stalls(1.2, THREE, 9.0)), "B1"), TROUBLE)
 def a_beat_needs_no_note(patch):
-    shipped = BeatVoter._is_covered
-    patch.setattr(BeatVoter, "_is_covered", lambda *arguments: shipped(*arguments) or True)
+    shipped = HeartbeatVoter._is_covered
+    patch.setattr(HeartbeatVoter, "_is_covered", lambda *arguments: shipped(*arguments) or True)
 
 
 @bug(_unheard(replace(17.0, "n3", "n3", "n4")), CHANGES)
 def a_beat_ignores_the_epoch(patch):
-    shipped = BeatVoter._answer
+    shipped = HeartbeatVoter._answer
 
-    def answer(self, reader, beat, serial_entries):
-        reply = shipped(self, reader, beat, serial_entries)
-        verdicts = bytes(lease in self._view.notes and self._view.is_current[lease] for lease in beat.leases)
-        return reply if reply.epoch == beat.epoch else reply._replace(epoch=beat.epoch, kept=verdicts)
+    def answer(self, reader, heartbeat, serial_entries):
+        reply = shipped(self, reader, heartbeat, serial_entries)
+        verdicts = bytes(
+            lease in self._view.notes and self._view.is_current[lease] for lease in heartbeat.leases
+        )
+        return (
+            reply if reply.epoch == heartbeat.epoch else reply._replace(epoch=heartbeat.epoch, kept=verdicts)
+        )
 
-    patch.setattr(BeatVoter, "_answer", answer)
+    patch.setattr(HeartbeatVoter, "_answer", answer)
 
 
 @bug(
@@ -129,7 +133,7 @@ def a_beat_ignores_the_epoch(patch):
     ),
 )
 def a_beat_ignores_a_later_tenure(patch):
-    patch.setattr(beats, "_may_be_kept", lambda lease, register: True)
+    patch.setattr(heartbeats, "_may_be_kept", lambda lease, register: True)
 
 
 @bug(
@@ -148,7 +152,7 @@ def a_beat_ignores_a_later_tenure(patch):
     ),
 )
 def beats_are_kept_in_a_joint_epoch(patch):
-    for module in (beats, leases, confirmer):
+    for module in (heartbeats, leases, confirmer):
         patch.setattr(module, "is_joint_epoch", lambda epoch: False)
 
 
@@ -179,14 +183,16 @@ def restarts_of_an_agent_add_up(patch):
 
 
 def _after_adopting(patch, left_ms):
-    shipped = BeatVoter.adopt
+    shipped = HeartbeatVoter.adopt
 
     def adopt(self, writer, reader):
         shipped(self, writer, reader)
         notes, bound_ms = writer.noted_leases()
-        self.memory.kept = {it.role: KeptLease(it, beats._now_ms() + left_ms(it, bound_ms)) for it in notes}
+        self.memory.kept = {
+            it.role: KeptLease(it, heartbeats._now_ms() + left_ms(it, bound_ms)) for it in notes
+        }
 
-    patch.setattr(BeatVoter, "adopt", adopt)
+    patch.setattr(HeartbeatVoter, "adopt", adopt)
 
 
 @bug(_cut_off_at(9.0, *at_all(9.0, THREE, Kind.STOP_AGENT)), TROUBLE)
@@ -327,5 +333,5 @@ def the_real_lease_goes_with_the_bound(patch):
 
 
 @bug(Runs(with_agents(_HOLDER._replace(is_healthy=True), *stalls(6.0, THREE, 7.0)), "B2"), DISKS)
-def no_beat_is_kept(patch):
-    patch.setattr(beats, "_may_be_kept", lambda lease, register: False)
+def no_heartbeat_is_kept(patch):
+    patch.setattr(heartbeats, "_may_be_kept", lambda lease, register: False)

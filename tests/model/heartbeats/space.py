@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.checkers.operation import Violation
-from tests.model.beats.rules import LEASE, Case, Rules, World
+from tests.model.heartbeats.rules import LEASE, Case, Rules, World
 from tests.model.search import Path, Result, Search, explore
 
 
-class BeatSpace:
+class HeartbeatSpace:
     def __init__(self, case: Case) -> None:
         self._rules = Rules(case)
         self._are_voters_alike = len(set(case.voter_sets)) == 1 and set(case.voter_sets[0]) <= set(
@@ -54,6 +54,6 @@ class BeatSpace:
 
 def check(case: Case) -> Result:
     """Explore a case. One with a bug records the way to each state, since it is expected to need one."""
-    space, traced = BeatSpace(case), case.bug is not None
+    space, traced = HeartbeatSpace(case), case.bug is not None
     result = explore(space, traced=traced, pack=space.key)
     return explore(space, traced=True, pack=space.key) if result.violation and not traced else result

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.model.beats.cases import BUGS, SMALL
-from tests.model.beats.rules import Bug, Case
-from tests.model.beats.space import check
+from tests.model.heartbeats.cases import BUGS, SMALL
+from tests.model.heartbeats.rules import Bug, Case
+from tests.model.heartbeats.space import check
 
 
 def marked(cases):

@@ -15,13 +15,13 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.run.job import Bounds
 from polity_cli.system.processes import is_running
-from tests.cluster.beats import wait_for_beats
 from tests.cluster.commands import OK, VACANT, ask, founded, ledger_of, ok, start
+from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.cluster.runs import end, pid_in, running
 from tests.support import hooks
 from tests.support.disks import stall, stallable, unstall
 from tests.support.needs import demand
-from tests.support.releases import BEFORE_BEATS, BEFORE_TAKE_OVER, ROOT, exported, replace_agent
+from tests.support.releases import BEFORE_HEARTBEATS, BEFORE_TAKE_OVER, ROOT, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 LEASE_S = 4
@@ -105,7 +105,7 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
         guest = stack.enter_context(holds(n3, "guest", 1, LEASE_S, user=NOBODY))
         pids = [pid_in(tmp_path / node.name) for node in (n1, n2)]
         runs.append(stack.enter_context(service(n3, "seats", tmp_path / "n3", "--max", "2")))
-        wait_for_beats(nodes, "seats", "seats#2", "guest-0")
+        wait_for_heartbeats(nodes, "seats", "seats#2", "guest-0")
         for flush_s in (2.0, float("inf")):
             for node in nodes:
                 stall(node, flush_s)
@@ -129,10 +129,10 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
         pid_in(tmp_path / "n1")
         with service(n2, "restarts", tmp_path / "n2") as waiter:
             # KILL comes while no queries travel, because a Serf with a hook crashes if it delivers one then.
-            wait_for_beats(nodes, "restarts")
+            wait_for_heartbeats(nodes, "restarts")
             for node, number in ((n2, signal.SIGKILL), (n1, signal.SIGHUP), (n3, signal.SIGTERM)):
                 restart_agent(node, number)
-            wait_for_beats(nodes, "restarts")
+            wait_for_heartbeats(nodes, "restarts")
             for run in (holder, waiter):
                 assert run.poll() is None, end(run)
             assert not (tmp_path / "n2").exists()
@@ -141,7 +141,7 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
 @pytest.mark.release
 @pytest.mark.parametrize(
     ("start_program", "commit"),
-    [(hooks.add_hook, None), (hooks.add_hook, BEFORE_BEATS), (replace_agent, BEFORE_TAKE_OVER)],
+    [(hooks.add_hook, None), (hooks.add_hook, BEFORE_HEARTBEATS), (replace_agent, BEFORE_TAKE_OVER)],
 )
 def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, start_program, commit):
     """The holder's node stands still, and its successor asks only programs that never heard a beat.
@@ -154,7 +154,7 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, sta
     role = f"{name}-0"
     with ExitStack() as stack:
         stack.enter_context(holds(n1, name, 1, LEASE_S))
-        wait_for_beats(nodes, role)
+        wait_for_heartbeats(nodes, role)
         for node in (n2, n3):
             node.kill_voter()
             stack.callback(node.kill_voter)

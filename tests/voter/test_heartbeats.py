@@ -18,10 +18,10 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.voter import leases
-from polity_cli.voter.beats import STALL_S, BeatVoter
+from polity_cli.voter.heartbeats import STALL_S, HeartbeatVoter
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
-from tests.support.beats import Agent, Machine, verdicts
+from tests.support.heartbeats import Agent, Machine, verdicts
 from tests.support.ledgers import NODE, ballot, footprint, open_ledger
 from tests.support.releases import BEFORE_STATUS, export
 from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, renew, serial_entries
@@ -74,11 +74,11 @@ def hand_on(ledger, lasts_s, epoch=2):
 
 
 def test_a_beat_is_kept_only_once_the_ledger_covers_it(agent, hook):
-    assert agent.beat(JOB, OTHER) == [False, False]
+    assert agent.heartbeat(JOB, OTHER) == [False, False]
     agent.save_due()
-    assert agent.beat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
+    assert agent.heartbeat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
     assert (set(hook.noted_leases()[0]), bound_s(hook)) == ({JOB, OTHER}, BOUND_S)
-    assert (hook.is_beaten("job"), hook.is_beaten("new")) == (True, False)
+    assert (hook.has_heartbeats("job"), hook.has_heartbeats("new")) == (True, False)
 
 
 def test_beats_write_only_to_raise_the_bound(agent, machine, path):
@@ -87,7 +87,7 @@ def test_beats_write_only_to_raise_the_bound(agent, machine, path):
     for _ in range(40):
         before = footprint(path)
         machine.now_s += 2.5
-        assert agent.beat(JOB) == [True]
+        assert agent.heartbeat(JOB) == [True]
         agent.save_due()
         writes += footprint(path) != before
     assert writes == 3
@@ -96,7 +96,7 @@ def test_beats_write_only_to_raise_the_bound(agent, machine, path):
 def test_beats_outlast_a_disk_that_hangs_but_not_the_bound(agent, machine):
     agent.keep(JOB)
     kept_s = 0
-    while agent.beat(JOB) == [True] and kept_s < 100:
+    while agent.heartbeat(JOB) == [True] and kept_s < 100:
         machine.now_s += 1
         kept_s += 1
     assert STALL_S < kept_s - 1 == BOUND_S - 10
@@ -117,7 +117,7 @@ def test_a_beat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, 
     agent.keep(JOB)
     with hook.transaction("job") as transaction:
         transaction.save(m.Register(ballot(1), ballot(1))._replace(**{field: tenure}))
-    assert agent.beat(JOB) == [is_kept]
+    assert agent.heartbeat(JOB) == [is_kept]
 
 
 @pytest.mark.parametrize(
@@ -131,22 +131,22 @@ def test_a_beat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, 
     ],
 )
 def test_an_unusual_lease_is_never_kept(agent, hook, lease):
-    agent.beat(lease)
+    agent.heartbeat(lease)
     agent.save_due()
-    assert (agent.beat(lease), hook.noted_leases()) == ([False], ([], 0))
+    assert (agent.heartbeat(lease), hook.noted_leases()) == ([False], ([], 0))
 
 
 def test_no_beat_is_kept_in_another_epoch_or_a_joint_one(agent, hook):
     agent.keep(JOB)
-    assert agent.beat(JOB, epoch=3) == [False]
+    assert agent.heartbeat(JOB, epoch=3) == [False]
     enter(hook, 2)
-    assert agent.beat(JOB, epoch=1) + agent.beat(JOB, epoch=2) == [False, False]
+    assert agent.heartbeat(JOB, epoch=1) + agent.heartbeat(JOB, epoch=2) == [False, False]
     enter(hook, 3)
-    assert agent.beat(JOB, epoch=3) == [True]
+    assert agent.heartbeat(JOB, epoch=3) == [True]
 
 
 def test_a_note_that_was_wanted_before_a_change_is_not_written_in_it(agent, hook):
-    agent.beat(JOB)
+    agent.heartbeat(JOB)
     enter(hook, 2)
     agent.save_due()
     assert hook.noted_leases() == ([], 0)
@@ -154,9 +154,11 @@ def test_a_note_that_was_wanted_before_a_change_is_not_written_in_it(agent, hook
 
 def test_a_ledger_that_was_rolled_back_keeps_nothing(agent, hook):
     agent.keep(JOB)
-    beat = m.Beat(ATTEMPT, POLITY, 1, (JOB,))
+    heartbeat = m.Beat(ATTEMPT, POLITY, 1, (JOB,))
     for entries in [serial_entries(hook, hook.me().serial + 1)], []:
-        assert codec.decode_reply(agent.voter.answer(codec.encode(beat, entries))).reason == m.ROLLED_BACK
+        assert (
+            codec.decode_reply(agent.voter.answer(codec.encode(heartbeat, entries))).reason == m.ROLLED_BACK
+        )
 
 
 def test_other_bytes_get_no_answer(agent):
@@ -169,7 +171,7 @@ def test_other_bytes_get_no_answer(agent):
 def test_the_agent_counts_from_the_last_beat_and_a_hook_from_now(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 8
-    agent.beat(JOB)
+    agent.heartbeat(JOB)
     machine.now_s += 4
     for ledger, left_s in (agent.ledger, 6), (hook, 10):
         assert ledger.lease("job") == ("n1", 3, left_s, 0)
@@ -239,7 +241,7 @@ def test_an_agent_that_stops_leaves_plain_rows(agent, hook, machine):
     machine.now_s += 4
     agent.save_due(is_last=True)
     assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 6, 0), ([], 0))
-    assert agent.beat(JOB) == [False]
+    assert agent.heartbeat(JOB) == [False]
 
 
 def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeypatch):
@@ -247,7 +249,7 @@ def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeyp
     machine.now_s += 10
     change_notes, during = agent.writer.change_notes, []
     monkeypatch.setattr(
-        agent.writer, "change_notes", lambda it: during.extend(agent.beat(JOB)) or change_notes(it)
+        agent.writer, "change_notes", lambda it: during.extend(agent.heartbeat(JOB)) or change_notes(it)
     )
     agent.save_due()
     assert during == [False]
@@ -259,13 +261,13 @@ def test_a_beat_during_a_slow_commit_counts_from_its_own_time(agent, machine, mo
 
     def slowly(change):
         machine.now_s += 8
-        assert agent.beat(JOB) == [True]
+        assert agent.heartbeat(JOB) == [True]
         machine.now_s += 3
         return change_notes(change)
 
     monkeypatch.setattr(agent.writer, "change_notes", slowly)
     machine.now_s += 30  # the bound is due
-    agent.beat(JOB)
+    agent.heartbeat(JOB)
     agent.save_due()
     assert agent.ledger.lease("job").left_s == 7
 
@@ -308,7 +310,7 @@ def test_after_a_reboot_a_lease_counts_as_just_renewed(agent, start_agent, hook,
     machine.now_s += 1
     assert (again.ledger.lease("job"), hook.lease("job")) == (("n1", 3, 9, 0), ("n1", 3, 10, 0))
     again.keep(JOB)
-    assert again.beat(JOB) == [True]
+    assert again.heartbeat(JOB) == [True]
 
 
 def test_crashes_of_the_agent_give_a_silent_holder_its_lease_only_once(agent, start_agent, machine):
@@ -358,7 +360,7 @@ def test_a_new_voter_waits_for_the_bound_and_inherits_no_term(agent, hook, machi
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
         transaction.become(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
-    assert agent.beat(JOB) == [False]
+    assert agent.heartbeat(JOB) == [False]
     machine.now_s += 10
     agent.save_due()
     assert agent.ledger.lease("job") == (None, 0, 0, BOUND_S - 10)
@@ -368,7 +370,7 @@ def test_a_lease_whose_note_another_process_has_deleted_is_not_kept(agent, hook)
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
         transaction.become(transaction.me._replace(voter=b"voter--2"), b"", {})
-    assert agent.beat(JOB) == [False]
+    assert agent.heartbeat(JOB) == [False]
 
 
 # The thread
@@ -379,7 +381,7 @@ def run_agent(path, hook):
     started = []
 
     def run():
-        voter, stop = BeatVoter(lambda key: None), Stop()
+        voter, stop = HeartbeatVoter(lambda key: None), Stop()
         started.append((stop, start_thread("beats", voter.run, path, NODE, stop)))
         return voter, *started[-1]
 

@@ -1,4 +1,4 @@
-"""One role, its holder, a successor, and voters whose agents keep beats (`polity_cli/voter/beats.py`).
+"""One role, its holder, a successor, and voters whose agents keep beats (`polity_cli/voter/heartbeats.py`).
 
 The holder confirms by beats or by `Renew`. The successor may get the role at any moment, as by a transfer.
 Each voter's step is a step of its own, so any message may be lost or late, and time may pass between any two
@@ -28,7 +28,7 @@ class Bug(Enum):
     NEEDS_NO_NOTE = "a beat needs no note"
     READS_FIRST = "a beat reads the ledger before it is recorded"
     RECORDS_WHILE_ENDING = "a beat is recorded while its note is being deleted"
-    JOINT_BEATS = "beats are kept in a joint epoch"
+    JOINT_HEARTBEATS = "beats are kept in a joint epoch"
     END_LEAVES_NO_ROW = "a deleted note leaves no row"
     CUTS_EARLY = "the bound is cut before the last note goes"
     START_TRUSTS_ROW = "a starting agent trusts the row"
@@ -87,7 +87,7 @@ class Voter(NamedTuple):
 class Attempt(NamedTuple):
     """The holder's confirmation. The command may run for `left` if it succeeds."""
 
-    is_beat: bool
+    is_heartbeat: bool
     epoch: int
     left: int = LEASE
 
@@ -212,7 +212,7 @@ class Rules:
     def _agent(self, voter: Voter) -> Iterator[tuple[str, Voter]]:
         """Other roles may cause or keep a bound, so the agent may raise it without a note, or cut it late."""
         bug = self._bug
-        if voter.epoch % 2 or bug is Bug.JOINT_BEATS:
+        if voter.epoch % 2 or bug is Bug.JOINT_HEARTBEATS:
             raised = voter._replace(whole=BOUND, real=0 if bug is Bug.RAISE_FORGETS_REAL else voter.real)
             yield "raises the bound", raised
             if not voter.has_note:
@@ -247,7 +247,7 @@ class Rules:
         bug = self._bug
         may_keep = (
             (voter.epoch == attempt.epoch or bug is Bug.IGNORES_EPOCH)
-            and (attempt.epoch % 2 or bug is Bug.JOINT_BEATS)
+            and (attempt.epoch % 2 or bug is Bug.JOINT_HEARTBEATS)
             and (not voter.knows_successor or bug is Bug.IGNORES_REGISTER)
             and (voter.has_note or bug is Bug.NEEDS_NO_NOTE)
             and (voter.whole >= attempt.left or bug is Bug.IGNORES_BOUND)
@@ -279,13 +279,13 @@ class Rules:
         if (attempt := world.attempt) is None:
             return
         for who, voter in self._voters_in(world, attempt.epoch):
-            if not attempt.is_beat and voter.epoch == attempt.epoch:
+            if not attempt.is_heartbeat and voter.epoch == attempt.epoch:
                 yield f"voter {who} saves the lease", _put(world, who, row=LEASE, has_kept=True)
-            elif attempt.is_beat and who in self._agents:
+            elif attempt.is_heartbeat and who in self._agents:
                 for what, after in self._beaten(voter, attempt):
                     yield f"agent {who} {what}", _with(world, who, after)
         # The second beat, or `who`, needs a quorum that knows no successor. Its records only lengthen leases.
-        may_succeed = not world.is_taken or (attempt.is_beat and self._is_blind)
+        may_succeed = not world.is_taken or (attempt.is_heartbeat and self._is_blind)
         if may_succeed and self.is_quorum(world, attempt.epoch, "has_kept"):
             after = world._replace(runs_for=max(world.runs_for, attempt.left))
             yield "the holder is confirmed", _attempting(after, None)

@@ -9,7 +9,7 @@ from polity_cli.voter.bound import note_name
 from tests.cluster.commands import LIMIT_S, ledger_of
 
 
-def lives_by_beats(ledger, role):
+def lives_by_heartbeats(ledger, role):
     """Whether this ledger has a note of the role's lease, and has had no renewal for a whole lease."""
     sql = "SELECT role FROM lease WHERE role = ? OR (role = ? AND at_ms + 1000 * lasts_s > ?)"
     with closing(sqlite3.connect(ledger, timeout=LIMIT_S)) as db:
@@ -18,10 +18,10 @@ def lives_by_beats(ledger, role):
         ]
 
 
-def wait_for_beats(nodes, *roles):
+def wait_for_heartbeats(nodes, *roles):
     """Afterwards, a voter that went by the rows of these roles would let a second command start."""
     wait_for(
-        lambda: all(lives_by_beats(ledger_of(node), role) for node in nodes for role in roles),
+        lambda: all(lives_by_heartbeats(ledger_of(node), role) for node in nodes for role in roles),
         2 * LIMIT_S,
         f"only beats to renew {roles[0]}",
     )

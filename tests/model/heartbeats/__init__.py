@@ -4,5 +4,5 @@
     space    the two promises, checked in every state
     cases    the cases that must keep the promises, and for each planted bug a case that finds it
 
-`tests/voter/test_beats.py` checks that the shipped voter takes the steps of this model.
+`tests/voter/test_heartbeats.py` checks that the shipped voter takes the steps of this model.
 """

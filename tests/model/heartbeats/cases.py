@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.model.beats.rules import Bug, Case
+from tests.model.heartbeats.rules import Bug, Case
 
-_ONE = Case("beats/threads", has_threads=True)
-_THREE = Case("beats/three-voters", ("012",), is_steady=True)
-_STAYS = Case("beats/agent-stays", ("0", "0"))
-_LEAVES = Case("beats/agent-leaves", ("0", "1"), agents="0")
-_JOINS = Case("beats/agent-joins", ("0", "1"), agents="1")
+_ONE = Case("heartbeats/threads", has_threads=True)
+_THREE = Case("heartbeats/three-voters", ("012",), is_steady=True)
+_STAYS = Case("heartbeats/agent-stays", ("0", "0"))
+_LEAVES = Case("heartbeats/agent-leaves", ("0", "1"), agents="0")
+_JOINS = Case("heartbeats/agent-joins", ("0", "1"), agents="1")
 
 SMALL = {_ONE: 1_578, _THREE: 7_143, _STAYS: 22_322}
 """Each case with the number of its states. Fewer would mean that a step is missing."""
@@ -16,8 +16,8 @@ SMALL = {_ONE: 1_578, _THREE: 7_143, _STAYS: 22_322}
 LARGE = {
     _LEAVES._replace(has_threads=True): 286_399,
     _JOINS: 196_258,
-    _STAYS._replace(name="beats/two-coordinators", is_prompt=True, rivals=1): 48_032,
-    Case("beats/two-changes", ("0", "0", "0"), is_prompt=True): 54_551,
+    _STAYS._replace(name="heartbeats/two-coordinators", is_prompt=True, rivals=1): 48_032,
+    Case("heartbeats/two-changes", ("0", "0", "0"), is_prompt=True): 54_551,
 }
 
 _CALM = {"is_steady": True, "is_prompt": True}
@@ -35,7 +35,7 @@ BUGS = {
     _with(Bug.NEEDS_NO_NOTE, _ONE): "B1",
     _with(Bug.READS_FIRST, _LEAVES, **_CALM, has_threads=True): "B1",
     _with(Bug.RECORDS_WHILE_ENDING, _ONE): "B1",
-    _with(Bug.JOINT_BEATS, _STAYS, **_CALM): "B1",
+    _with(Bug.JOINT_HEARTBEATS, _STAYS, **_CALM): "B1",
     _with(Bug.END_LEAVES_NO_ROW, _ONE): "B1",
     _with(Bug.CUTS_EARLY, _ONE): "B1",
     _with(Bug.START_TRUSTS_ROW, _ONE): "B1",
