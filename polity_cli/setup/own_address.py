@@ -30,8 +30,10 @@ def by_routes(seed: GossipAddress | None) -> str:
         fleeting = next((each for each in own if each.host == routed and each.is_temporary), None)
         if fleeting is None:
             return routed
-        same_card = [each for each in own if each.interface == fleeting.interface]
-        return _best([each for each in same_card if _is_ipv6(each.host) == _is_ipv6(routed)], routed).host
+        same_interface = [each for each in own if each.interface == fleeting.interface]
+        return _best(
+            [each for each in same_interface if _is_ipv6(each.host) == _is_ipv6(routed)], routed
+        ).host
     found = [each for each in lasting(own) if not _is_ipv6(each.host)] or lasting(own)
     if len({each.interface.partition(":")[0] for each in found}) != 1:
         raise BadInput(

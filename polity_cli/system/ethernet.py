@@ -39,11 +39,11 @@ class Announcer:
     def __init__(self) -> None:
         self._link: socket.socket | None = None
 
-    def announce(self, ip: IP, card: int) -> None:
+    def announce(self, ip: IP, interface: int) -> None:
         """Send an ARP announcement (RFC 5227, 2.3), or an advertisement (RFC 4861, 7.2.6). Raises OSError."""
         if self._link is None:
             self._link = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)
-        hardware = _bind(self._link, card, protocol=0)
+        hardware = _bind(self._link, interface, protocol=0)
         if not hardware:
             return
         if ip.version == 4:
@@ -51,15 +51,15 @@ class Announcer:
             return
         message = _DISCOVERY.pack(_ADVERTISEMENT, _OVERRIDE, ip.packed, _TARGET_HARDWARE, 1, hardware)
         with _icmp_socket() as icmp:
-            icmp.sendto(message, socket.MSG_DONTWAIT, (str(_ALL_NODES), 0, 0, card))
+            icmp.sendto(message, socket.MSG_DONTWAIT, (str(_ALL_NODES), 0, 0, interface))
 
 
-def who_has(ips: Collection[IP], card: int) -> defaultdict[IP, set[str]]:
+def who_has(ips: Collection[IP], interface: int) -> defaultdict[IP, set[str]]:
     """Return the hardware addresses of the cards that answer for each address. Raises OSError."""
     found: defaultdict[IP, set[str]] = defaultdict(set)
     with ExitStack() as stack:
         link = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
-        hardware = _bind(link, card, protocol=_ARP)
+        hardware = _bind(link, interface, protocol=_ARP)
         if not hardware:
             return found
         sockets = {4: link}
@@ -67,7 +67,7 @@ def who_has(ips: Collection[IP], card: int) -> defaultdict[IP, set[str]]:
             sockets[6] = stack.enter_context(_icmp_socket())
         for _ in range(_PROBES):
             for ip in ips:
-                _probe(sockets[ip.version], ip, card, hardware)
+                _probe(sockets[ip.version], ip, interface, hardware)
             _collect(list(sockets.values()), found)
         own = _own_hardware()
     for answers in found.values():
@@ -75,13 +75,13 @@ def who_has(ips: Collection[IP], card: int) -> defaultdict[IP, set[str]]:
     return found
 
 
-def _probe(sock: socket.socket, ip: IP, card: int, hardware: bytes) -> None:
+def _probe(sock: socket.socket, ip: IP, interface: int, hardware: bytes) -> None:
     if ip.version == 4:
         _send_arp(sock, sender=IPv4Address(0), target=ip)  # changes no cache (RFC 5227, 2.1.1)
         return
     group = _SOLICITED_NODES + (int(ip) & 0xFFFFFF)
     message = _DISCOVERY.pack(_SOLICITATION, 0, ip.packed, _SOURCE_HARDWARE, 1, hardware)
-    sock.sendto(message, (str(group), 0, 0, card))
+    sock.sendto(message, (str(group), 0, 0, interface))
 
 
 def _collect(sockets: list[socket.socket], found: defaultdict[IP, set[str]]) -> None:
@@ -107,15 +107,15 @@ def _read_answer(sock: socket.socket, found: defaultdict[IP, set[str]]) -> None:
 def _own_hardware() -> set[str]:
     own = set()
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as link:
-        for card, _ in socket.if_nameindex():
+        for interface, _ in socket.if_nameindex():
             with suppress(OSError):  # the card has just gone
-                own.add(_bind(link, card, protocol=0).hex(":"))
+                own.add(_bind(link, interface, protocol=0).hex(":"))
     return own
 
 
-def _bind(link: socket.socket, card: int, *, protocol: int) -> bytes:
+def _bind(link: socket.socket, interface: int, *, protocol: int) -> bytes:
     """Bind a packet socket. Returns the card's hardware address, or b"" if the card is not an Ethernet's."""
-    link.bind((socket.if_indextoname(card), protocol))
+    link.bind((socket.if_indextoname(interface), protocol))
     *_, kind, hardware = link.getsockname()
     return bytes(hardware) if kind == _ETHERNET else b""
 

@@ -66,7 +66,7 @@ _SIOCGIFFLAGS = 0x8913
 _IFF_UP = 0x1
 _IFF_RUNNING = 0x40
 
-_FLOATING_METRIC = struct.pack("=I", 65000)
+_VIRTUAL_IP_METRIC = struct.pack("=I", 65000)
 """Marks an address of `assign`, since Linux 4.18, and ranks its route behind those of the machine."""
 FOR_EVER = 0xFFFFFFFF
 _ANY_PORT = 9
@@ -89,12 +89,12 @@ class OwnAddress(NamedTuple):
 
 
 class Assigned(NamedTuple):
-    """An address on the interface with the index `card`."""
+    """An address on the interface with the index `interface`."""
 
     address: IPv4Interface | IPv6Interface
-    card: int
+    interface: int
     is_permanent: bool = False
-    is_floating: bool = False
+    is_virtual_ip: bool = False
     """Whether `assign` has set it."""
     is_global: bool = True
     has_route: bool = True
@@ -125,7 +125,7 @@ class LinkEvents:
             for kind, message in _records(data, _HEADER):
                 if kind in (_RTM_NEWLINK, _RTM_DELLINK):
                     self._note_link(message)
-                has_changed |= kind != _RTM_NEWADDR or not _assigned_in(message).is_floating
+                has_changed |= kind != _RTM_NEWADDR or not _assigned_in(message).is_virtual_ip
 
     def _note_link(self, message: bytes) -> None:
         *_, flags, _ = _LINK.unpack_from(message)
@@ -150,48 +150,48 @@ def _assigned_in(message: bytes) -> Assigned:
         ip_interface((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix)),
         index,
         is_permanent=bool(flags & _PERMANENT),
-        is_floating=attributes.get(_IFA_RT_PRIORITY) == _FLOATING_METRIC,
+        is_virtual_ip=attributes.get(_IFA_RT_PRIORITY) == _VIRTUAL_IP_METRIC,
         is_global=scope == 0,
         has_route=not more_flags & _NO_PREFIX_ROUTE,
     )
 
 
-def assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
+def assign(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: int) -> None:
     """Add an address that is usable at once, or renew its lifetime. Raises OSError.
 
     The machine's own connections must not come from it. So it gets no route, and in IPv6 it is deprecated.
     """
-    _assign(address, card, lifetime_s, _NO_PREFIX_ROUTE)
+    _assign(address, interface, lifetime_s, _NO_PREFIX_ROUTE)
 
 
-def assign_with_route(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int) -> None:
+def assign_with_route(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: int) -> None:
     """Assign an address with its prefix, and a route to the subnet that ends with it. Raises OSError.
 
     In IPv4, the prefix makes it the source of the routes through a gateway in that subnet.
     """
     if address.version == 6:
-        _assign(address, card, lifetime_s, 0)
+        _assign(address, interface, lifetime_s, 0)
         return
-    assign(address, card, lifetime_s)
+    assign(address, interface, lifetime_s)
     subnet = address.network
     head = _ROUTE.pack(socket.AF_INET, subnet.prefixlen, _MAIN_TABLE, _BY_KERNEL, _SCOPE_LINK, _UNICAST)
     attributes = {
         _RTA_DST: subnet.network_address.packed,
-        _RTA_OIF: struct.pack("=I", card),
-        _RTA_PRIORITY: _FLOATING_METRIC,
+        _RTA_OIF: struct.pack("=I", interface),
+        _RTA_PRIORITY: _VIRTUAL_IP_METRIC,
         _RTA_PREFSRC: address.packed,
     }
     _request(_RTM_NEWROUTE, _CREATE_OR_REPLACE, head, attributes)
 
 
-def promote_secondaries(card: int) -> None:
+def promote_secondaries(interface: int) -> None:
     """Let a card keep the other IPv4 addresses of a subnet when the first one goes. Raises OSError."""
     setting = _attribute(_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
     of_ipv4 = _attribute(socket.AF_INET, _attribute(_IFLA_INET_CONF, setting))
-    _request(_RTM_SETLINK, 0, _LINK.pack(socket.AF_UNSPEC, 0, card, 0, 0), {_IFLA_AF_SPEC: of_ipv4})
+    _request(_RTM_SETLINK, 0, _LINK.pack(socket.AF_UNSPEC, 0, interface, 0, 0), {_IFLA_AF_SPEC: of_ipv4})
 
 
-def as_floating(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6Interface:
+def as_virtual_ip(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6Interface:
     """Return the form in which an address leaves the machine's own addresses alone: in IPv4, as a /32.
 
     With the subnet's prefix, it would become the subnet's primary address at a restart of the network. The
@@ -200,7 +200,7 @@ def as_floating(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6I
     return IPv4Interface(address.ip) if address.version == 4 else address
 
 
-def _assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int, flags: int) -> None:
+def _assign(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: int, flags: int) -> None:
     preferred_s = lifetime_s
     if address.version == 6:
         preferred_s = 0
@@ -208,9 +208,9 @@ def _assign(address: IPv4Interface | IPv6Interface, card: int, lifetime_s: int, 
     attributes = {
         _IFA_CACHEINFO: struct.pack("=II8x", preferred_s, lifetime_s),
         _IFA_FLAGS: struct.pack("=I", flags),
-        _IFA_RT_PRIORITY: _FLOATING_METRIC,
+        _IFA_RT_PRIORITY: _VIRTUAL_IP_METRIC,
     }
-    _change(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, card), attributes)
+    _change(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, interface), attributes)
 
 
 def unassign(entry: Assigned) -> None:
@@ -221,22 +221,22 @@ def unassign(entry: Assigned) -> None:
         _change(_RTM_DELADDR, 0, entry, {})
 
 
-def has_link(card: int) -> bool:
-    return bool(_name_if_up(card, _IFF_RUNNING))
+def has_link(interface: int) -> bool:
+    return bool(_name_if_up(interface, _IFF_RUNNING))
 
 
 def is_unplugged(name: str) -> bool:
     """Whether a card of this name is switched on, but has no link."""
     try:
-        card = socket.if_nametoindex(name)
+        interface = socket.if_nametoindex(name)
     except OSError:
         return False
-    return bool(_name_if_up(card)) and not has_link(card)
+    return bool(_name_if_up(interface)) and not has_link(interface)
 
 
 def _change(kind: int, flags: int, entry: Assigned, attributes: dict[int, bytes]) -> None:
     family = socket.AF_INET6 if entry.address.version == 6 else socket.AF_INET
-    head = _ADDRESS.pack(family, entry.address.network.prefixlen, 0, 0, entry.card)
+    head = _ADDRESS.pack(family, entry.address.network.prefixlen, 0, 0, entry.interface)
     _request(kind, flags, head, {_IFA_LOCAL: entry.address.packed, **attributes})
 
 
@@ -368,12 +368,12 @@ def _parse(message: bytes) -> OwnAddress | None:
     address = ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
     label = os.fsdecode(attributes.get(_IFA_LABEL, b"").rstrip(b"\0"))
     is_secondary = bool(flags & _SECONDARY)
-    is_floating = attributes.get(_IFA_RT_PRIORITY) == _FLOATING_METRIC
+    is_virtual_ip = attributes.get(_IFA_RT_PRIORITY) == _VIRTUAL_IP_METRIC
     return OwnAddress(
         str(address),
         label or interface,
         is_temporary=bool(flags & _DEPRECATED) or (is_secondary and address.version == 6),
-        may_float=is_floating or prefix == address.max_prefixlen or (is_secondary and address.version == 4),
+        may_float=is_virtual_ip or prefix == address.max_prefixlen or (is_secondary and address.version == 4),
     )
 
 

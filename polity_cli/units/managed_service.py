@@ -106,7 +106,7 @@ class SupervisorCommand(NamedTuple):
         given = {name: value for name, value in values.items() if value is not None}
         options = [f"--{name.replace('_', '-')}={value}" for name, value in given.items()]
         options += [f"--ip={address}" for address in definition.addresses]
-        options += [f"--interface={card}" for card in definition.interfaces]
+        options += [f"--interface={interface}" for interface in definition.interfaces]
         return SupervisorCommand(program, options, list(definition.units))
 
     @property

@@ -19,7 +19,7 @@ from polity_cli.system import files
 KIND = "machine"
 _HOST_NAME_FILE = "/etc/hostname"
 _MACHINE_ID_FILE = "/etc/machine-id"
-_CARDS = "/sys/class/net"
+_INTERFACES = "/sys/class/net"
 _MOUNTS = "/proc/self/mounts"
 _PERMANENT = "0"
 """The `addr_assign_type` of a MAC address that the card has brought along."""
@@ -48,7 +48,7 @@ class Identity:
             return None
         if old.machine_id and _machine_id() not in ("", old.machine_id):
             other = "a different machine ID"
-        elif _has_other_cards(old):
+        elif _has_other_interfaces(old):
             other = "different network interfaces"
         else:
             return None
@@ -83,7 +83,7 @@ class Identity:
         old = self._read() or Marks(first_host=self.node)
         if self._is_other_host(old.first_host):
             return f"is called {_host()}"
-        return "has different network interfaces" if _has_other_cards(old) else ""
+        return "has different network interfaces" if _has_other_interfaces(old) else ""
 
     @property
     def is_named_like_host(self) -> bool:
@@ -115,7 +115,7 @@ class Identity:
 
 def _marks() -> Marks:
     host = _host()
-    return Marks(host, _machine_id(), " ".join(_cards()), host)
+    return Marks(host, _machine_id(), " ".join(_mac_addresses()), host)
 
 
 def _host() -> str:
@@ -131,21 +131,21 @@ def _machine_id() -> str:
     return hashlib.sha256(b"polity " + os.fsencode(text)).hexdigest()[:32]
 
 
-def _cards() -> list[str]:
+def _mac_addresses() -> list[str]:
     """Return the MAC addresses of real and emulated cards, which a hypervisor changes for a clone."""
     with suppress(OSError):
         return sorted(
-            _text(f"{_CARDS}/{name}/address")
-            for name in os.listdir(_CARDS)
-            if os.path.exists(f"{_CARDS}/{name}/device")
-            and _text(f"{_CARDS}/{name}/addr_assign_type") == _PERMANENT
+            _text(f"{_INTERFACES}/{name}/address")
+            for name in os.listdir(_INTERFACES)
+            if os.path.exists(f"{_INTERFACES}/{name}/device")
+            and _text(f"{_INTERFACES}/{name}/addr_assign_type") == _PERMANENT
         )
     return []
 
 
-def _has_other_cards(old: Marks) -> bool:
-    cards = _cards()
-    return bool(old.cards and cards) and set(old.cards.split()).isdisjoint(cards)
+def _has_other_interfaces(old: Marks) -> bool:
+    mac_addresses = _mac_addresses()
+    return bool(old.cards and mac_addresses) and set(old.cards.split()).isdisjoint(mac_addresses)
 
 
 def _is_mounted(path: str) -> bool:

@@ -449,8 +449,8 @@ class Site:
         """A new network namespace at 10.0.0.`number`. Its MAC address is the same after each boot."""
         assert self._children is not None
         space = Namespace(self._children)
-        card = f"name eth0 address 02:00:00:00:00:{number:02x} netns {space.pid}"
-        self.switch.ip(f"link add v{number} type veth peer {card}", f"link set v{number} master br0 up")
+        interface = f"name eth0 address 02:00:00:00:00:{number:02x} netns {space.pid}"
+        self.switch.ip(f"link add v{number} type veth peer {interface}", f"link set v{number} master br0 up")
         space.ip("link set lo up", f"addr add 10.0.0.{number}/24 dev eth0", "link set eth0 up")
         return space
 

@@ -142,9 +142,11 @@ def test_several_addresses_and_ipv6(site: Site) -> None:
     for host in (db1, db2):
         host.do(f"ip address add fd00::{host.number}/64 dev eth0 nodad; {add}")
     for host in (db1, db2):
-        card = host.read("/sys/class/net/eth0/address").strip()
+        interface = host.read("/sys/class/net/eth0/address").strip()
         wait_for(
-            lambda card=card: card in site.client.run("ip", "-6", "neighbour", "show", "fd00::100"),
+            lambda interface=interface: (
+                interface in site.client.run("ip", "-6", "neighbour", "show", "fd00::100")
+            ),
             30,
             "the announcement",
         )

@@ -33,8 +33,8 @@ def sources(host):
     return re.findall(r" src (\S+)", routes)
 
 
-@pytest.mark.parametrize("cards", ["", "--interface eth0 --interface eth1"], ids=["by subnet", "named"])
-def test_addresses_outlast_a_restart_of_ifupdown_and_a_new_lease(site_of, cards):
+@pytest.mark.parametrize("interfaces", ["", "--interface eth0 --interface eth1"], ids=["by subnet", "named"])
+def test_addresses_outlast_a_restart_of_ifupdown_and_a_new_lease(site_of, interfaces):
     if not all(shutil.which(tool, path=ENV["PATH"]) for tool in ("ifup", "dhclient", "dnsmasq", "ping")):
         pytest.skip("this needs the packages ifupdown, isc-dhcp-client, dnsmasq-base and iputils-ping")
     site = site_of(3)
@@ -46,7 +46,9 @@ def test_addresses_outlast_a_restart_of_ifupdown_and_a_new_lease(site_of, cards)
     holder.do("ip address flush dev eth0; ifup eth0")
     set_up(site)
     holder.do("ifup eth1")
-    holder.do(f"polity service add --ip 10.0.0.100/24 --ip 10.64.0.100/24 --role address --lease 30 {cards}")
+    holder.do(
+        f"polity service add --ip 10.0.0.100/24 --ip 10.64.0.100/24 --role address --lease 30 {interfaces}"
+    )
 
     def check(own):
         def is_reached():

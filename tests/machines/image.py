@@ -14,7 +14,7 @@ PACKAGES = (
     "open-iscsi,multipath-tools,sg3-utils,cryptsetup-bin,fdisk,mdadm,drbd-utils,nfs-kernel-server,"
     "targetcli-fb"
 )
-CARDS = range(4)
+INTERFACES = range(4)
 """Card 0 is the cluster's, card 1 the trial's, and cards 2 and 3 are for storage."""
 STORAGE_SERVER = 5
 """The number of the machine that runs LIO. 3 is the witness, and 4 the database client."""
@@ -50,12 +50,12 @@ ExecStart=udevadm trigger --action=add -s pci -s block -s net
 """
 
 
-def mac(card: int, number: int) -> str:
-    return f"02:00:00:00:{card:02}:{number:02}"
+def mac(interface: int, number: int) -> str:
+    return f"02:00:00:00:{interface:02}:{number:02}"
 
 
-def address(card: int, number: int) -> str:
-    return f"10.0.{card}.{number}"
+def address(interface: int, number: int) -> str:
+    return f"10.0.{interface}.{number}"
 
 
 def is_current(folder: Path) -> bool:
@@ -80,10 +80,10 @@ def _configure(root: Path) -> None:
     (root / "etc/machine-id").write_text("")
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n10.0.0.1 db1\n10.0.0.2 db2\n")
     for number in (1, 2, STORAGE_SERVER):
-        for card in CARDS:
-            (root / f"etc/systemd/network/db{number}-{card}.network").write_text(
-                f"[Match]\nMACAddress={mac(card, number)}\n"
-                f"[Network]\nAddress={address(card, number)}/24\nLinkLocalAddressing=no\n"
+        for interface in INTERFACES:
+            (root / f"etc/systemd/network/db{number}-{interface}.network").write_text(
+                f"[Match]\nMACAddress={mac(interface, number)}\n"
+                f"[Network]\nAddress={address(interface, number)}/24\nLinkLocalAddressing=no\n"
             )
     # Debian takes the next port if the building machine has a server on the usual one.
     run("sed", "-i", "s/^port = .*/port = 5432/", root / "etc/postgresql/15/main/postgresql.conf")

@@ -13,9 +13,9 @@ from tests.machines.site import Machine
 from tests.machines.trial import Trial
 
 _DROP_INS = "/etc/systemd/system/nfs-server.service.d"
-_CARD = 3
+_INTERFACE = 3
 _CONNECT = f"""
-card=$(ip -brief link | grep {image.mac(_CARD, 2)} | cut -d' ' -f1)
+card=$(ip -brief link | grep {image.mac(_INTERFACE, 2)} | cut -d' ' -f1)
 ip netns add client
 ip link set $card netns client
 ip -n client address add 10.0.0.200/24 dev $card
@@ -57,7 +57,7 @@ class NFS(Trial):
 
     def start_client(self) -> None:
         super().settle()
-        self.site.network.ip(f"link set db2-{_CARD} master switch0")
+        self.site.network.ip(f"link set db2-{_INTERFACE} master switch0")
         (mount,) = recipe_pages.commands(self.page, "Mount it")
         self.client.write("writer.py", WRITER.encode())
         self.client.do(f"{_CONNECT}nsenter --net=/run/netns/client {mount}; {START_WRITER}")
@@ -92,7 +92,7 @@ class NFS(Trial):
     def finish(self) -> str:
         count = len(self.synced())
         self.client.do("systemctl stop writer; umount /mnt; ip netns delete client")
-        self.site.network.ip(f"link set db2-{_CARD} master switch{_CARD}")
+        self.site.network.ip(f"link set db2-{_INTERFACE} master switch{_INTERFACE}")
         verdict = super().finish()
         check_file_system(self.site.shared)
         return f"{verdict}, no error, none of {count} synced writes lost, e2fsck finds nothing"

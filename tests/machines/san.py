@@ -38,7 +38,7 @@ def _accepts_write(machine: Machine, path: str) -> bool:
 
 class SAN(PostgreSQL):
     starts_at_boot = False
-    cards: tuple[int, ...] = PATHS[:1]
+    interfaces: tuple[int, ...] = PATHS[:1]
     luns: tuple[int, ...] = (1,)
     device = f"/dev/disk/by-id/scsi-{wwid(1)}"
     first_members = ""
@@ -53,7 +53,7 @@ class SAN(PostgreSQL):
         return TgtTarget(self.site, self.luns)
 
     def attach(self, machine: Machine) -> None:
-        self.target.attach(machine, self.cards)
+        self.target.attach(machine, self.interfaces)
 
     def detach(self, machine: Machine) -> None:
         self.target.detach(machine)
@@ -83,11 +83,11 @@ class SAN(PostgreSQL):
 
     def writable_paths(self, machine: Machine) -> int:
         """Counts the paths that accept a write. It goes to a sector that no layer uses."""
-        paths = [self.target.path_to(lun, card) for lun in self.luns for card in self.cards]
+        paths = [self.target.path_to(lun, interface) for lun in self.luns for interface in self.interfaces]
         return sum(_accepts_write(machine, path) for path in paths)
 
     def can_write(self, machine: Machine) -> bool:
-        return self.writable_paths(machine) == len(self.luns) * len(self.cards)
+        return self.writable_paths(machine) == len(self.luns) * len(self.interfaces)
 
     def keys(self, machine: Machine) -> set[str]:
         output = self.persist(machine, "--read-keys")
@@ -95,7 +95,7 @@ class SAN(PostgreSQL):
 
     def persist(self, machine: Machine, options: str) -> str:
         """Runs sg_persist on the first path, again after each unit attention."""
-        command = f"sg_persist --no-inquiry {options} {self.target.path_to(1, self.cards[0])}"
+        command = f"sg_persist --no-inquiry {options} {self.target.path_to(1, self.interfaces[0])}"
         return machine.do(f"until {command}; do test $? = {_UNIT_ATTENTION}; done")
 
     def check_fence(self) -> None:
@@ -119,7 +119,7 @@ class SAN(PostgreSQL):
 
 
 class Multipath(SAN):
-    cards = PATHS
+    interfaces = PATHS
     device = f"/dev/mapper/{wwid(1)}"
 
     def attach(self, machine: Machine) -> None:

@@ -104,21 +104,21 @@ def lost_session(trial: SAN) -> None:
 
 
 def unfit_standby(trial: SAN) -> None:
-    for card in trial.cards:
-        trial.standby.cut_cable(card)
+    for interface in trial.interfaces:
+        trial.standby.cut_cable(interface)
     trial.expect_status("unfit")
-    for card in trial.cards:
-        trial.standby.mend_cable(card)
+    for interface in trial.interfaces:
+        trial.standby.mend_cable(interface)
     trial.wait(lambda: "unfit" not in trial.status(), "a fit standby", every_s=5)
 
 
 def lost_path(trial: Multipath) -> None:
     before = trial.server()
-    for card in PATHS:
-        trial.holder.cut_cable(card)
+    for interface in PATHS:
+        trial.holder.cut_cable(interface)
         trial.wait_for_paths(trial.holder, 1)
         trial.client.wait_for_commits()
-        trial.holder.mend_cable(card)
+        trial.holder.mend_cable(interface)
         trial.wait_for_paths(trial.holder, 2)
         trial.client.wait_for_commits()
     assert trial.server() == before, "the work has stopped"

@@ -55,9 +55,9 @@ class Machine:
         self.is_paused = False
         self._qemu: subprocess.Popen[str] | None = None
         self.erase_system()
-        for card in image.CARDS:
-            tap = f"{self.name}-{card}"
-            site.network.ip(f"tuntap add {tap} mode tap", f"link set {tap} master switch{card} up")
+        for interface in image.INTERFACES:
+            tap = f"{self.name}-{interface}"
+            site.network.ip(f"tuntap add {tap} mode tap", f"link set {tap} master switch{interface} up")
 
     @property
     def is_on(self) -> bool:
@@ -95,10 +95,13 @@ class Machine:
             ("-device", "virtio-rng"),
             ("-device", "i6300esb"),
         ]
-        for card in image.CARDS:
+        for interface in image.INTERFACES:
             options += [
-                ("-netdev", f"tap,id=card{card},ifname={self.name}-{card},script=no,downscript=no"),
-                ("-device", f"virtio-net,netdev=card{card},mac={image.mac(card, self.number)},romfile="),
+                ("-netdev", f"tap,id=card{interface},ifname={self.name}-{interface},script=no,downscript=no"),
+                (
+                    "-device",
+                    f"virtio-net,netdev=card{interface},mac={image.mac(interface, self.number)},romfile=",
+                ),
             ]
         words = [word for option in options for word in option]
         self._qemu = site.spawn(
@@ -132,11 +135,11 @@ class Machine:
                     assert "error" not in answer, answer
         self._site.note(f"QEMU of {self.name}: {command}")
 
-    def cut_cable(self, card: int = 0) -> None:
-        self._site.network.ip(f"link set {self.name}-{card} nomaster")
+    def cut_cable(self, interface: int = 0) -> None:
+        self._site.network.ip(f"link set {self.name}-{interface} nomaster")
 
-    def mend_cable(self, card: int = 0) -> None:
-        self._site.network.ip(f"link set {self.name}-{card} master switch{card}")
+    def mend_cable(self, interface: int = 0) -> None:
+        self._site.network.ip(f"link set {self.name}-{interface} master switch{interface}")
 
     def install(self, package: Path) -> None:
         self.write("polity.deb", package.read_bytes())
@@ -187,10 +190,10 @@ class Site:
         self._polity = str(Path(sys.executable).with_name("polity"))
         self.network = Namespace(children)
         self.network.ip("link set lo up")
-        for card in image.CARDS:
+        for interface in image.INTERFACES:
             self.network.ip(
-                f"link add switch{card} address {image.mac(card, 3)} up type bridge",
-                f"address add {image.address(card, 3)}/24 dev switch{card}",
+                f"link add switch{interface} address {image.mac(interface, 3)} up type bridge",
+                f"address add {image.address(interface, 3)}/24 dev switch{interface}",
             )
         # The client keeps its address when db3 loses power.
         self.network.ip(

@@ -39,17 +39,17 @@ class Target(ABC):
     @abstractmethod
     def kill(self) -> None: ...
 
-    def portal_group(self, card: int) -> int:
+    def portal_group(self, interface: int) -> int:
         return 1
 
-    def path_to(self, lun: int, card: int) -> str:
-        return f"/dev/disk/by-path/ip-{self._portal(card)}-iscsi-{_NAME}-lun-{lun}"
+    def path_to(self, lun: int, interface: int) -> str:
+        return f"/dev/disk/by-path/ip-{self._portal(interface)}-iscsi-{_NAME}-lun-{lun}"
 
-    def attach(self, machine: Machine, cards: Sequence[int]) -> None:
+    def attach(self, machine: Machine, interfaces: Sequence[int]) -> None:
         """Logs a machine in, now and at each boot."""
         machine.do(f"echo InitiatorName={_initiator_name(machine)} >/etc/iscsi/initiatorname.iscsi")
-        for card in cards:
-            portal = f"{self._portal(card)},{self.portal_group(card)}"
+        for interface in interfaces:
+            portal = f"{self._portal(interface)},{self.portal_group(interface)}"
             node = f"iscsiadm --mode node --targetname {_NAME} --portal {portal}"
             machine.do(f"{node} --op new; {node} --op update {_SETTINGS}")
             machine.do(f"{node} --login")
@@ -58,8 +58,8 @@ class Target(ABC):
     def detach(self, machine: Machine) -> None:
         machine.do("iscsiadm --mode node --logout; iscsiadm --mode node --op delete; udevadm settle; sync")
 
-    def _portal(self, card: int) -> str:
-        return f"{image.address(card, self.host_number)}:3260"
+    def _portal(self, interface: int) -> str:
+        return f"{image.address(interface, self.host_number)}:3260"
 
 
 class TgtTarget(Target):
@@ -86,8 +86,8 @@ class TgtTarget(Target):
         for lun, disk in self.disks.items():
             self._admin(f"--mode logicalunit --op new --tid 1 --lun {lun} --backing-store {disk}")
         self._admin("--mode target --op bind --tid 1 --initiator-address ALL")
-        for card in PATHS:
-            self._admin(f"--mode portal --op new --param portal={self._portal(card)}")
+        for interface in PATHS:
+            self._admin(f"--mode portal --op new --param portal={self._portal(interface)}")
 
     def kill(self) -> None:
         """tgt forgets all keys and reservations with this, and no data."""
@@ -120,19 +120,19 @@ class LioTarget(Target):
             f"/iscsi create {_NAME}",
             f"/iscsi/{_NAME} create 2",
         ]
-        for card in PATHS:
+        for interface in PATHS:
             commands += [
-                f"cd /iscsi/{_NAME}/tpg{self.portal_group(card)}",
+                f"cd /iscsi/{_NAME}/tpg{self.portal_group(interface)}",
                 "luns/ create /backstores/block/san 1",
-                f"portals/ create {image.address(card, self.host_number)}",
+                f"portals/ create {image.address(interface, self.host_number)}",
             ]
             commands += [f"acls/ create {_initiator_name(machine)}" for machine in site.machines]
         commands += ["luns/lun1 set alua alua_tg_pt_gp_name=second", "exit"]
         self.server.write("commands", "\n".join(commands).encode())
         self.server.do(f"wipefs --all /dev/vdc; targetcli <commands; mkdir {self.RESERVATIONS}; sync")
 
-    def portal_group(self, card: int) -> int:
-        return PATHS.index(card) + 1
+    def portal_group(self, interface: int) -> int:
+        return PATHS.index(interface) + 1
 
     def start(self) -> None:
         self.server.switch_on()

@@ -16,7 +16,7 @@ from tests.voter.marks import hardware as hardware
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
 INHERITED = ["state/polity@db3.ledger", "state/polity@db3.ledger-wal", "state/lab@db3.ledger", "lib/snapshot"]
-NEW_CARD = {"card": "52:54:00:00:00:02"}
+NEW_INTERFACE = {"card": "52:54:00:00:00:02"}
 COPY = {"host": "db4", "machine_id": "b" * 32}
 
 
@@ -87,8 +87,8 @@ def test_a_copy_is_refused_and_becomes_a_new_node(join, hardware, tmp_path, chan
         pytest.param({"host": "new"}, {"at": "127.0.0.3", "new_node": True}, id="and on a renamed original"),
         pytest.param({}, {}, id="a new address"),
         pytest.param({"machine_id": "b" * 32}, {}, id="a container with another machine id"),
-        pytest.param(NEW_CARD, {"at": "127.0.0.3"}, id="a rescued disk"),
-        pytest.param(NEW_CARD, {"name": "db3"}, id="a rescued disk at another address"),
+        pytest.param(NEW_INTERFACE, {"at": "127.0.0.3"}, id="a rescued disk"),
+        pytest.param(NEW_INTERFACE, {"name": "db3"}, id="a rescued disk at another address"),
         pytest.param(COPY, {"name": "db3"}, id="the operator vouches"),
     ],
 )
@@ -104,7 +104,7 @@ def test_the_original_keeps_its_name_and_ledger(join, hardware, tmp_path, change
     [
         ({}, {"at": "127.0.0.3", "name": "db4"}, "appears to be db3 itself"),
         ({}, {}, "needs a name other than db3"),
-        (NEW_CARD, {}, "needs a name other than db3"),
+        (NEW_INTERFACE, {}, "needs a name other than db3"),
         (COPY, {"name": "db3"}, "needs a name other than db3"),
         (COPY, {"at": "127.0.0.3"}, "still has the address of db3"),
     ],
@@ -118,7 +118,7 @@ def test_a_new_node_needs_a_name_and_an_address_of_its_own(join, hardware, tmp_p
 
 
 def test_a_copy_that_has_kept_its_host_name_does_not_take_another_address_unasked(join, hardware):
-    hardware(**NEW_CARD)
+    hardware(**NEW_INTERFACE)
     with pytest.raises(Unfit, match="may be a copy of db3: it has different network interfaces") as refusal:
         join()
     assert "--new-node --name NAME`" in refusal.value.hint

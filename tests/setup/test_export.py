@@ -87,8 +87,8 @@ def service_lines(draw, number):
     ips = st.sampled_from(["192.0.2.1{}/24", "203.0.113.{}", "2001:DB8:0::{}/64"])
     addresses = draw(st.lists(ips, min_size=0 if units else 1, max_size=2, unique=True))
     words = [f"--ip={address.format(number)}" for address in addresses]
-    cards = draw(st.sampled_from([0, 1, len(addresses)])) if addresses else 0
-    words += [f"--interface={card}" for card in ["-e'0", "eth$1"][:cards]]
+    interfaces = draw(st.sampled_from([0, 1, len(addresses)])) if addresses else 0
+    words += [f"--interface={interface}" for interface in ["-e'0", "eth$1"][:interfaces]]
     has_mount = any(unit.endswith(".mount") for unit in units)
     if has_mount or draw(st.booleans()):
         words.append(f"--fence={draw(st.sampled_from(['none', 'manual', 'watchdog']))}")

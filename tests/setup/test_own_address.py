@@ -16,14 +16,14 @@ from tests.hosts.machine import obstacle
 from tests.netns.namespace import ENV
 
 NAT = OwnAddress("10.0.2.15", "nat0")
-CARD = OwnAddress("10.0.0.1", "card0")
+INTERFACE = OwnAddress("10.0.0.1", "card0")
 FLOATING = OwnAddress("10.0.0.100", "tun0", may_float=True)
 STABLE = OwnAddress("fd00::1", "card0")
 TEMPORARY = OwnAddress("fd00::a:b:c:d", "card0", is_temporary=True)
 ALIAS = OwnAddress("10.0.7.1", "card0:1")
-ALL = [FLOATING, NAT, TEMPORARY, STABLE, CARD, ALIAS]
+ALL = [FLOATING, NAT, TEMPORARY, STABLE, INTERFACE, ALIAS]
 
-CARDS = """
+INTERFACES = """
 ip link set lo up
 ip link add card0 type veth peer name card1
 echo 0 >/proc/sys/net/ipv6/conf/card0/accept_dad
@@ -58,13 +58,13 @@ def test_the_kernels_addresses_are_read():
     if reason := obstacle():
         pytest.skip(reason)
     code = "import json, polity_cli.system.interfaces as i; print(json.dumps(i.own_addresses()))"
-    command = ["unshare", "--net", "sh", "-ec", CARDS, "-", sys.executable, "-c", code]
+    command = ["unshare", "--net", "sh", "-ec", INTERFACES, "-", sys.executable, "-c", code]
     output = subprocess.check_output(command, env=ENV, timeout=60)
     found = {OwnAddress(*row) for row in json.loads(output)}
     (private,) = [own for own in found if ":" in own.host and own != STABLE]
     assert private.is_temporary
     assert found - {private} == {
-        CARD,
+        INTERFACE,
         STABLE,
         ALIAS,
         OwnAddress("10.0.0.2", "card0", may_float=True),
@@ -76,12 +76,12 @@ def test_the_kernels_addresses_are_read():
 @pytest.mark.parametrize(
     ("addresses", "routed", "chosen", "words"),
     [
-        ([CARD, STABLE, FLOATING], CARD, CARD, ""),
-        ([NAT, CARD, FLOATING], NAT, NAT, "reach this machine at 10.0.0.1 (card0) instead"),
+        ([INTERFACE, STABLE, FLOATING], INTERFACE, INTERFACE, ""),
+        ([NAT, INTERFACE, FLOATING], NAT, NAT, "reach this machine at 10.0.0.1 (card0) instead"),
         ([TEMPORARY, STABLE], TEMPORARY, STABLE, ""),
         ([TEMPORARY], TEMPORARY, TEMPORARY, "is temporary"),
-        ([FLOATING, CARD], None, CARD, ""),
-        ([CARD, ALIAS], None, CARD, "10.0.7.1"),
+        ([FLOATING, INTERFACE], None, INTERFACE, ""),
+        ([INTERFACE, ALIAS], None, INTERFACE, "10.0.7.1"),
         ([TEMPORARY, STABLE], None, STABLE, ""),
         ([FLOATING], None, FLOATING, ""),
     ],
@@ -95,7 +95,7 @@ def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addres
 
 
 def test_two_cards_without_a_default_route_need_the_option(machine):
-    machine([NAT, CARD, FLOATING])
+    machine([NAT, INTERFACE, FLOATING])
     with pytest.raises(BadInput, match=r"addresses are: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
         own_address.by_routes(None)
 
@@ -135,7 +135,7 @@ def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(ma
         own_address.by_option("card0", GossipAddress("10.9.9.9"), GossipAddress("fd00::2")).host
         == STABLE.host
     )
-    assert own_address.by_option("10.0.0.0/24", GossipAddress(FLOATING.host), None).host == CARD.host
+    assert own_address.by_option("10.0.0.0/24", GossipAddress(FLOATING.host), None).host == INTERFACE.host
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def findings(address, *, file="polity-node.json", is_alone=False, **settings):
 
 
 def test_doctor_gives_the_command_for_an_address_that_is_gone(machine):
-    machine([CARD, FLOATING, STABLE])
+    machine([INTERFACE, FLOATING, STABLE])
     ((level, advice),) = findings(
         GossipAddress("10.0.0.9", 7000), retry_join=["10.0.0.9:7000", "10.0.0.2:7946"]
     )
@@ -181,7 +181,7 @@ def test_doctor_suggests_no_address_of_another_network(machine):
 
 
 def test_doctor_warns_of_a_temporary_address_and_of_a_card_where_nobody_joins(machine):
-    machine([NAT, CARD, TEMPORARY, STABLE])
+    machine([NAT, INTERFACE, TEMPORARY, STABLE])
     assert findings(GossipAddress(NAT.host)) == []
     assert findings(GossipAddress(TEMPORARY.host)) == [("warn", "run `polity init --address fd00::1`")]
     assert "`polity init --address 10.0.0.1`" in findings(GossipAddress(NAT.host), is_alone=True)[0][1]

@@ -109,17 +109,17 @@ def a_subnet_that_others_join():
     Path("/proc/sys/net/ipv4/conf/all/promote_secondaries").write_text("0")
     Path("/proc/sys/net/ipv4/conf/eth0/promote_secondaries").write_text("0")
     first, second = addresses_of(["203.0.113.10/29", "203.0.113.11/29"], ["eth0"])
-    card = socket.if_nametoindex("eth0")
-    interfaces.assign(interfaces.as_floating(first.with_prefix), card, 600)  # as 0.2.0 did
+    interface = socket.if_nametoindex("eth0")
+    interfaces.assign(interfaces.as_virtual_ip(first.with_prefix), interface, 600)  # as 0.2.0 did
     for address in (first, second):
-        NetworkInterfaces([address]).set(address, card, 600)
+        NetworkInterfaces([address]).set(address, interface, 600)
     assert "/32" not in ip("-4 address")
     first.remove()
     assert second.present()
 
     ip("address add 203.0.113.12/29 dev eth0")
     ip("route add default via 203.0.113.9")
-    NetworkInterfaces([second]).set(second, card, 600)
+    NetworkInterfaces([second]).set(second, interface, 600)
     assert "src 203.0.113.12" in ip("route get 192.0.2.1")
     assert "src 203.0.113.12" in ip("route get 203.0.113.9")
     second.remove()
@@ -176,7 +176,7 @@ def test_a_lifetime_is_rounded_down_but_for_its_last_second():
     assert [lifetime_within(cover_s) for cover_s in (-1, 0.4, 0.6, 1.9, 7)] == [0, 0, 1, 1, 7]
 
 
-@pytest.mark.parametrize("cards", [["eth0", "b"], [""], ["eth0:1"], ["a b"]])
-def test_cards_that_do_not_fit_are_refused(cards):
+@pytest.mark.parametrize("network_interfaces", [["eth0", "b"], [""], ["eth0:1"], ["a b"]])
+def test_cards_that_do_not_fit_are_refused(network_interfaces):
     with pytest.raises(BadInput):
-        addresses_of(["10.0.0.100"], cards)
+        addresses_of(["10.0.0.100"], network_interfaces)

@@ -16,7 +16,7 @@ def hardware(tmp_path_factory, monkeypatch):
         "_HOST_NAME_FILE": "hostname",
         "_MACHINE_ID_FILE": "machine-id",
         "_MOUNTS": "mounts",
-        "_CARDS": "",
+        "_INTERFACES": "",
     }
     for name, file in files.items():
         monkeypatch.setattr(identity, name, str(root / file))

@@ -11,7 +11,7 @@ from polity_cli.voter.identity import Identity
 from tests.voter.marks import hardware as hardware
 
 NEW_ID = {"machine_id": "b" * 32}
-NEW_CARD = {"card": "52:54:00:00:00:02"}
+NEW_INTERFACE = {"card": "52:54:00:00:00:02"}
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def db3(tmp_path, hardware):
 
 
 @pytest.mark.parametrize(
-    ("change", "words"), [(NEW_ID, "a different machine ID"), (NEW_CARD, "different network interfaces")]
+    ("change", "words"), [(NEW_ID, "a different machine ID"), (NEW_INTERFACE, "different network interfaces")]
 )
 def test_another_host_name_and_one_more_mark_make_a_copy_until_it_is_claimed(db3, hardware, change, words):
     hardware(host="db4", **change)
@@ -36,14 +36,14 @@ def test_another_host_name_and_one_more_mark_make_a_copy_until_it_is_claimed(db3
 @pytest.mark.parametrize(
     "boots",
     [
-        pytest.param([{"host": "new"}, NEW_ID, NEW_CARD], id="renamed, and later repaired"),
-        pytest.param([NEW_CARD, NEW_ID, {"host": "new"}], id="repaired, and later renamed"),
-        pytest.param([{"host": "DB3.example.org", **NEW_ID, **NEW_CARD}], id="rescued"),
+        pytest.param([{"host": "new"}, NEW_ID, NEW_INTERFACE], id="renamed, and later repaired"),
+        pytest.param([NEW_INTERFACE, NEW_ID, {"host": "new"}], id="repaired, and later renamed"),
+        pytest.param([{"host": "DB3.example.org", **NEW_ID, **NEW_INTERFACE}], id="rescued"),
         pytest.param([{"host": "new"}, {"host": "db3", **NEW_ID}], id="rescued under the node's name"),
         pytest.param([{"host": "new", "machine_id": ""}], id="without a machine id"),
         pytest.param([{"host": "new", "machine_id": "uninitialized"}], id="first boot"),
         pytest.param([{"host": "new", "card": None}], id="the card comes late"),
-        pytest.param([{"host": "new", **NEW_CARD, "is_random": True}], id="random MAC address"),
+        pytest.param([{"host": "new", **NEW_INTERFACE, "is_random": True}], id="random MAC address"),
     ],
 )
 def test_a_machine_that_changes_stays_its_node(db3, hardware, boots):

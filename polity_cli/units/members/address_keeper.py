@@ -63,7 +63,7 @@ class AddressKeeper:
         self._were_all_set = False
         """Since their last removal."""
         self._trouble: _AddressFailure | None = None
-        self._card_names: dict[Address, str] = {}
+        self._interface_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
         self._announcer = Announcer()
         self._waker: Waker | None = None
@@ -110,22 +110,22 @@ class AddressKeeper:
         """Make the addresses that are here permanent, and stop renewing them. Raises OSError."""
         self._order = None
         with self._changing:
-            cards = NetworkInterfaces(self._addresses)
+            network_interfaces = NetworkInterfaces(self._addresses)
             for address in self._addresses:
-                for entry in cards.entries_of(address)[:1]:
-                    cards.set(address, entry.card, interfaces.FOR_EVER)
+                for entry in network_interfaces.entries_of(address)[:1]:
+                    network_interfaces.set(address, entry.interface, interfaces.FOR_EVER)
 
-    def check_cards(self) -> None:
+    def check_interfaces(self) -> None:
         """Raise NoInterface unless each address has a card with a link. Raises OSError."""
-        cards = NetworkInterfaces(self._addresses)
+        network_interfaces = NetworkInterfaces(self._addresses)
         for address in self._addresses:
-            cards.card_for(address)
+            network_interfaces.interface_for(address)
 
     def presence(self) -> str:
         """Name an address that is here; "" if none is. Raises OSError."""
-        cards = NetworkInterfaces(self._addresses)
+        network_interfaces = NetworkInterfaces(self._addresses)
         for address in self._addresses:
-            if cards.entries_of(address):
+            if network_interfaces.entries_of(address):
                 return f"the address {address} is still assigned"
         return ""
 
@@ -162,7 +162,7 @@ class AddressKeeper:
             if changes.read():
                 due_s = min(due_s, boottime_s() + _SETTLE_S)
         changes.read()
-        for name in changes.switched_off.intersection(self._card_names.values()):
+        for name in changes.switched_off.intersection(self._interface_names.values()):
             self._switched_off_s[name] = boottime_s()
         changes.switched_off.clear()
 
@@ -179,7 +179,7 @@ class AddressKeeper:
         order = self._order
         if order is None:
             return inf
-        cards = NetworkInterfaces(self._addresses)
+        network_interfaces = NetworkInterfaces(self._addresses)
         troubles = []
         first_end_s = inf
         for address in self._addresses:
@@ -189,8 +189,8 @@ class AddressKeeper:
                 return inf
             first_end_s = min(first_end_s, boottime_s() + lifetime_s)
             if not order.may_add:
-                _renew(cards, address, lifetime_s)
-            elif trouble := self._set(cards, address, lifetime_s):
+                _renew(network_interfaces, address, lifetime_s)
+            elif trouble := self._set(network_interfaces, address, lifetime_s):
                 troubles.append(trouble)
         if order.may_add:
             self._note(troubles)
@@ -202,23 +202,25 @@ class AddressKeeper:
         order = self._order
         return 0 if order is None else lifetime_within(order.until_s - boottime_s())
 
-    def _set(self, cards: NetworkInterfaces, address: Address, lifetime_s: int) -> _AddressFailure | None:
+    def _set(
+        self, network_interfaces: NetworkInterfaces, address: Address, lifetime_s: int
+    ) -> _AddressFailure | None:
         try:
-            card = cards.card_for(address)
-            self._card_names[address] = socket.if_indextoname(card)
-            cards.set(address, card, lifetime_s)
+            interface = network_interfaces.interface_for(address)
+            self._interface_names[address] = socket.if_indextoname(interface)
+            network_interfaces.set(address, interface, lifetime_s)
         except (NoInterface, OSError) as error:
-            _renew(cards, address, lifetime_s)
+            _renew(network_interfaces, address, lifetime_s)
             return _AddressFailure(error, boottime_s() + self._wait_limit_s(address))
         with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
-            self._announcer.announce(address.ip, card)
+            self._announcer.announce(address.ip, interface)
         return None
 
     def _wait_limit_s(self, address: Address) -> float:
         """Return how long to wait for a card. A restart of the network is worth that, a pulled cable not."""
         if not self._were_all_set:
             return 0.0
-        name = self._card_names[address]
+        name = self._interface_names[address]
         is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
         return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
 
@@ -239,8 +241,8 @@ class AddressKeeper:
             self._trouble = _AddressFailure(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
 
 
-def _renew(cards: NetworkInterfaces, address: Address, lifetime_s: int) -> None:
+def _renew(network_interfaces: NetworkInterfaces, address: Address, lifetime_s: int) -> None:
     """Give an address this lifetime wherever it is, and add it nowhere."""
-    for entry in cards.entries_of(address):
+    for entry in network_interfaces.entries_of(address):
         with suppress(OSError):  # its card has gone
-            interfaces.assign(entry.address, entry.card, lifetime_s)
+            interfaces.assign(entry.address, entry.interface, lifetime_s)

@@ -1,4 +1,4 @@
-"""Parses virtual IPs, chooses their network interfaces (`card`), and assigns and removes them.
+"""Parses virtual IPs, chooses their network interfaces (`interface`), and assigns and removes them.
 
 This uses netlink directly, so that removing an address never has to wait for a program to start.
 """
@@ -16,7 +16,7 @@ from polity_cli.system.ethernet import IP
 from polity_cli.system.interfaces import Assigned
 
 _EXAMPLE = "use a free address, such as 10.0.0.100 or fd00::100/64"
-_CARD_NAME = re.compile(r"[^\s/:]{1,15}")
+_INTERFACE_NAME = re.compile(r"[^\s/:]{1,15}")
 
 
 class NoInterface(Unfit):
@@ -29,13 +29,13 @@ class Address:
     Without a prefix it is a /32 or /128. Raises BadInput.
     """
 
-    def __init__(self, text: str, card_name: str = "") -> None:
+    def __init__(self, text: str, interface_name: str = "") -> None:
         try:
             self.with_prefix = ip_interface(text)
         except ValueError:
             raise BadInput(f"{text!r} is not an IP address", hint=_EXAMPLE) from None
         self.ip: IP = self.with_prefix.ip
-        self.card_name = card_name
+        self.interface_name = interface_name
         subnet = self.with_prefix.network
         is_network_or_broadcast = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
         is_special = self.ip.is_loopback or self.ip.is_multicast or self.ip.is_link_local
@@ -60,31 +60,32 @@ def distinct(texts: Sequence[str]) -> tuple[str, ...]:
     return tuple(by_ip.values())
 
 
-def addresses_of(texts: Sequence[str], card_names: Sequence[str]) -> list[Address]:
+def addresses_of(texts: Sequence[str], interface_names: Sequence[str]) -> list[Address]:
     """Pair the values of --ip with those of --interface. Raises BadInput."""
-    for name in card_names:
-        if not (_CARD_NAME.fullmatch(name) and name.isprintable()):
+    for name in interface_names:
+        if not (_INTERFACE_NAME.fullmatch(name) and name.isprintable()):
             raise BadInput(
                 f"{name!r} is not a valid network interface name", hint="`ip link` lists the interfaces"
             )
-    if not card_names:
+    if not interface_names:
         return [Address(text) for text in texts]
-    if texts and len(card_names) == 1:
-        return [Address(text, card_names[0]) for text in texts]
-    if len(card_names) != len(texts):
+    if texts and len(interface_names) == 1:
+        return [Address(text, interface_names[0]) for text in texts]
+    if len(interface_names) != len(texts):
         raise BadInput(
-            f"cannot match {len(card_names)} --interface options to {len(texts)} different --ip addresses",
+            f"cannot match {len(interface_names)} --interface options to {len(texts)} "
+            "different --ip addresses",
             hint="use one --interface for all addresses, or one for each --ip, in the same order",
         )
-    return [Address(text, name) for text, name in zip(texts, card_names, strict=True)]
+    return [Address(text, name) for text, name in zip(texts, interface_names, strict=True)]
 
 
 def remove_all(addresses: Collection[Address]) -> None:
     """Remove these addresses from all cards. Only another reading tells whether that has worked."""
     with suppress(OSError):
-        cards = NetworkInterfaces(addresses)
+        network_interfaces = NetworkInterfaces(addresses)
         for address in addresses:
-            for entry in cards.entries_of(address):
+            for entry in network_interfaces.entries_of(address):
                 with suppress(OSError):  # it may just have expired
                     interfaces.unassign(entry)
 
@@ -92,21 +93,21 @@ def remove_all(addresses: Collection[Address]) -> None:
 class NetworkInterfaces:
     """One reading of the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
 
-    def __init__(self, floating: Collection[Address]) -> None:
-        ips = {address.ip for address in floating}
+    def __init__(self, virtual_ips: Collection[Address]) -> None:
+        ips = {address.ip for address in virtual_ips}
         entries = interfaces.assigned() if ips else []
         self.own: list[Assigned] = []
         """The addresses that stay with the machine."""
-        self._floating: defaultdict[IP, list[Assigned]] = defaultdict(list)
+        self._virtual_ips: defaultdict[IP, list[Assigned]] = defaultdict(list)
         self._positions = {entry: number for number, entry in enumerate(entries)}
         for entry in entries:
-            if entry.is_floating or entry.address.ip in ips:
-                self._floating[entry.address.ip].append(entry)
+            if entry.is_virtual_ip or entry.address.ip in ips:
+                self._virtual_ips[entry.address.ip].append(entry)
             else:
                 self.own.append(entry)
 
     def entries_of(self, address: Address) -> list[Assigned]:
-        return self._floating[address.ip]
+        return self._virtual_ips[address.ip]
 
     def near(self, address: Address) -> list[Assigned]:
         """Return the machine's own addresses whose subnet has this address."""
@@ -115,7 +116,7 @@ class NetworkInterfaces:
     def is_first_of_subnet(self, entry: Assigned) -> bool:
         """Whether the machine would lose a subnet, or its card's only address, together with this entry."""
         subnet = entry.address.network
-        beside = [own for own in self.own if own.card == entry.card and own.is_global]
+        beside = [own for own in self.own if own.interface == entry.interface and own.is_global]
         if subnet.num_addresses == 1:
             return not beside
         for own in beside:
@@ -123,17 +124,19 @@ class NetworkInterfaces:
                 return subnet.version == 4 and self._positions[entry] < self._positions[own]
         return True
 
-    def card_for(self, address: Address) -> int:
+    def interface_for(self, address: Address) -> int:
         """Return the index of the address's card, which has a link. Raises NoInterface, OSError."""
-        card = _named_card(address) if address.card_name else self._card_of_subnet(address)
-        if not interfaces.has_link(card):
+        interface = (
+            _named_interface(address) if address.interface_name else self._interface_of_subnet(address)
+        )
+        if not interfaces.has_link(interface):
             raise NoInterface(
-                f"{socket.if_indextoname(card)} has no link for {address}",
+                f"{socket.if_indextoname(interface)} has no link for {address}",
                 hint="check its cable and `ip link`",
             )
-        return card
+        return interface
 
-    def _card_of_subnet(self, address: Address) -> int:
+    def _interface_of_subnet(self, address: Address) -> int:
         near = self.near(address)
         if not near:
             raise NoInterface(
@@ -141,51 +144,55 @@ class NetworkInterfaces:
                 hint="`ip address` shows the subnets. To use another subnet, choose the interface with "
                 "--interface",
             )
-        best = max(near, key=lambda entry: (entry.address.network.prefixlen, interfaces.has_link(entry.card)))
-        return best.card
+        best = max(
+            near, key=lambda entry: (entry.address.network.prefixlen, interfaces.has_link(entry.interface))
+        )
+        return best.interface
 
-    def set(self, address: Address, card: int, lifetime_s: int) -> None:
+    def set(self, address: Address, interface: int, lifetime_s: int) -> None:
         """Put an address on this card alone, or renew it there. Raises OSError."""
-        needs_route = self._needs_route(address, card)
-        wanted = address.with_prefix if needs_route else interfaces.as_floating(address.with_prefix)
-        present = [(entry.address, entry.card) for entry in self.entries_of(address) if entry.is_floating]
-        if needs_route and wanted.version == 4 and (wanted, card) not in present:
+        needs_route = self._needs_route(address, interface)
+        wanted = address.with_prefix if needs_route else interfaces.as_virtual_ip(address.with_prefix)
+        present = [
+            (entry.address, entry.interface) for entry in self.entries_of(address) if entry.is_virtual_ip
+        ]
+        if needs_route and wanted.version == 4 and (wanted, interface) not in present:
             # Another role, or the machine itself, may get an address of this subnet later. The kernel
             # announces the setting as a change of the card, so a renewal must not repeat it.
-            interfaces.promote_secondaries(card)
+            interfaces.promote_secondaries(interface)
         outdated = []
         for entry in self.entries_of(address):
             # In IPv6 a card has an address only once, whatever its prefix.
-            if entry.card != card or (wanted.version == 4 and entry.address != wanted):
+            if entry.interface != interface or (wanted.version == 4 and entry.address != wanted):
                 outdated.append(entry)
             elif self._is_ahead_of_own(entry):
                 interfaces.unassign(entry)  # connections outlast that moment
         if needs_route:
-            interfaces.assign_with_route(wanted, card, lifetime_s)
+            interfaces.assign_with_route(wanted, interface, lifetime_s)
         else:
-            interfaces.assign(wanted, card, lifetime_s)
+            interfaces.assign(wanted, interface, lifetime_s)
         for entry in outdated:
             interfaces.unassign(entry)
 
-    def _needs_route(self, address: Address, card: int) -> bool:
+    def _needs_route(self, address: Address, interface: int) -> bool:
         has_subnet = address.with_prefix.network.num_addresses > 1
-        return has_subnet and all(entry.card != card for entry in self.near(address))
+        return has_subnet and all(entry.interface != interface for entry in self.near(address))
 
     def _is_ahead_of_own(self, entry: Assigned) -> bool:
         """Whether the card's own IPv4 address was set later. Some routes send from a card's first address."""
-        if entry.address.version != 4 or not entry.is_floating:
+        if entry.address.version != 4 or not entry.is_virtual_ip:
             return False
         for own in self.own:
-            if own.card == entry.card and own.address.version == 4 and own.is_global:
+            if own.interface == entry.interface and own.address.version == 4 and own.is_global:
                 return self._positions[entry] < self._positions[own]
         return False
 
 
-def _named_card(address: Address) -> int:
+def _named_interface(address: Address) -> int:
     try:
-        return socket.if_nametoindex(address.card_name)
+        return socket.if_nametoindex(address.interface_name)
     except OSError:
         raise NoInterface(
-            f"there is no network interface {address.card_name} for {address}",
+            f"there is no network interface {address.interface_name} for {address}",
             hint="`ip link` lists the interfaces",
         ) from None

@@ -37,67 +37,72 @@ class _OtherHolder(NamedTuple):
 def check_here(definition: Definition) -> None:
     """Raise BadInput if this machine needs one of the addresses, and Unfit if one has no card."""
     addresses = addresses_of(definition.addresses, definition.interfaces)
-    cards = NetworkInterfaces(addresses)
+    network_interfaces = NetworkInterfaces(addresses)
     for address in addresses:
-        if any(cards.is_first_of_subnet(entry) for entry in _set_by_others(cards, address)):
+        if any(
+            network_interfaces.is_first_of_subnet(entry)
+            for entry in _set_by_others(network_interfaces, address)
+        ):
             raise _fixed(address)
-        for own in cards.near(address):
+        for own in network_interfaces.near(address):
             # Without its prefix, the address could not show that it is the subnet's broadcast address.
             Address(f"{address.ip}/{own.address.network.prefixlen}")
-        cards.card_for(address)
+        network_interfaces.interface_for(address)
 
 
 def check_network(session: Session, definition: Definition, timeout_s: float) -> list[str]:
     """Raise BadInput if a machine other than the role's holder has an address. Returns warnings."""
     addresses = addresses_of(definition.addresses, definition.interfaces)
-    cards = NetworkInterfaces(addresses)
+    network_interfaces = NetworkInterfaces(addresses)
     node_ips = _node_ips(session)
     warnings = []
-    by_card = defaultdict(list)
+    by_interface = defaultdict(list)
     for address in addresses:
         for node, ip in node_ips.items():
             if ip == address.ip:
                 raise _fixed(address, node)
-        if _set_by_others(cards, address):
+        if _set_by_others(network_interfaces, address):
             warnings.append(
                 f"{address.ip} is already assigned to this node, and polity will manage it from now on. "
                 "Remove it from the network configuration, and from any other program that assigns it"
             )
-        by_card[cards.card_for(address)].append(address)
-    for card, on_card in by_card.items():
+        by_interface[network_interfaces.interface_for(address)].append(address)
+    for interface, on_interface in by_interface.items():
         try:
-            _check_card(session, definition.role, card, on_card, Deadline(timeout_s))
+            _check_interface(session, definition.role, interface, on_interface, Deadline(timeout_s))
         except OSError as error:
             warnings.append(
-                f"cannot check whether another machine is using {on_card[0].ip}: {error.strerror}"
+                f"cannot check whether another machine is using {on_interface[0].ip}: {error.strerror}"
             )
     return warnings
 
 
-def _check_card(session: Session, role: str, card: int, addresses: list[Address], deadline: Deadline) -> None:
-    if _find_conflict(card, addresses, _other_holder(session, role, deadline)) is None:
+def _check_interface(
+    session: Session, role: str, interface: int, addresses: list[Address], deadline: Deadline
+) -> None:
+    if _find_conflict(interface, addresses, _other_holder(session, role, deadline)) is None:
         return
     # The role may have got a new holder during the first probe.
-    if conflict := _find_conflict(card, addresses, _other_holder(session, role, deadline)):
+    if conflict := _find_conflict(interface, addresses, _other_holder(session, role, deadline)):
         raise conflict
 
 
-def _find_conflict(card: int, addresses: list[Address], holder: _OtherHolder | None) -> BadInput | None:
+def _find_conflict(interface: int, addresses: list[Address], holder: _OtherHolder | None) -> BadInput | None:
     own_ips = [
         own.address.ip
         for own in NetworkInterfaces(addresses).own
-        if own.card == card and own.address.version == 4
+        if own.interface == interface and own.address.version == 4
     ]
     holder_ips = [holder.ip] if holder is not None and holder.ip is not None else []
-    answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], card)
-    logger.debug("replies on interface %d: %s; holder: %s", card, dict(answers), holder)
+    answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], interface)
+    logger.debug("replies on interface %d: %s; holder: %s", interface, dict(answers), holder)
     # Some routers, as in clouds, answer for any address, and so for this machine's too.
     proxies = {hardware for ip in own_ips for hardware in answers[ip]}
-    holder_cards = {hardware for ip in holder_ips for hardware in answers[ip]}
+    holder_interfaces = {hardware for ip in holder_ips for hardware in answers[ip]}
     for address in addresses:
         others = answers[address.ip] - proxies
-        if others & holder_cards:
-            others -= holder_cards
+        if others & holder_interfaces:
+            others -= holder_interfaces
         elif len(others) == 1 and holder is not None and holder.may_have(address):
             continue  # a card need not answer for the address of another card
         if others:
@@ -124,10 +129,10 @@ def _node_ips(session: Session) -> dict[str, IP]:
     return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
 
 
-def _set_by_others(cards: NetworkInterfaces, address: Address) -> list[Assigned]:
+def _set_by_others(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
     """Return the entries that no supervisor has set. Earlier versions set theirs without the mark."""
-    entries = cards.entries_of(address)
-    return [entry for entry in entries if not entry.is_floating and (entry.is_permanent or entry.has_route)]
+    entries = network_interfaces.entries_of(address)
+    return [entry for entry in entries if not entry.is_virtual_ip and (entry.is_permanent or entry.has_route)]
 
 
 def _fixed(address: Address, machine: str = "this machine") -> BadInput:

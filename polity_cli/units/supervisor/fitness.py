@@ -37,7 +37,7 @@ class EligibilityChecker:
         try:
             if not only_fence:
                 self._node.upkeep.check_fit()
-                self._node.group.addresses.check_cards()
+                self._node.group.addresses.check_interfaces()
                 if trouble := self._storage.trouble():
                     return trouble
             return self._node.fence.timeout_s()

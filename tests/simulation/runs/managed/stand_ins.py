@@ -16,7 +16,7 @@ class ServiceInspector:
 class AddressKeeper:
     """The simulated ties have no address."""
 
-    __init__ = keep = drop = remove = leave = check_cards = _do_nothing
+    __init__ = keep = drop = remove = leave = check_interfaces = _do_nothing
     is_kept = True
     is_set = True
 
