@@ -223,8 +223,8 @@ def _check_is_listed(
 
     `former` are enrolled nodes that are gone and whose ledgers are here. They may be this node's old names.
     """
-    home = electorate.node_of(voter)
-    if home == node:
+    voter_node = electorate.node_of(voter)
+    if voter_node == node:
         yield Finding("enrolment", OK, f"{node} is one of the {electorate.current.n} voters")
         if former:
             text = (
@@ -234,7 +234,7 @@ def _check_is_listed(
             yield Finding(
                 "former name", WARN, text, f"if so, run `polity voters remove {shell_word(former[0])}`"
             )
-    if home is not None:
+    if voter_node is not None:
         return
     advice = f"run `polity voters add {shell_word(node)}`, or wait for `polity agent` to add it automatically"
     if node in {e.node for e in electorate.voters}:
@@ -261,10 +261,10 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
     for voter, names in sorted(nodes_of.items()):
         if len(names) == 1:
             continue
-        home = electorate.node_of(voter)
-        copies = sorted(names - {home or ""})
-        text = f"{', '.join(copies)} answers with the voter id of {home}: its ledger is a copy"
-        if home is None:
+        voter_node = electorate.node_of(voter)
+        copies = sorted(names - {voter_node or ""})
+        text = f"{', '.join(copies)} answers with the voter id of {voter_node}: its ledger is a copy"
+        if voter_node is None:
             text = (
                 f"{', '.join(copies)} answer with the same voter id, {voter.hex()}: their ledger was copied"
             )

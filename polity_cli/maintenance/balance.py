@@ -1,8 +1,8 @@
 """Plans the moves of `polity rebalance`. The functions are pure.
 
-Among the placements that put each service on its preferred node (its `home`), the plan picks the most even
-one, which minimises the sum of the squared numbers of services per node. Ties go to the placement that needs
-the fewest moves.
+Among the placements that put each service on its preferred node (its `preferred_node`), the plan picks the
+most even one, which minimises the sum of the squared numbers of services per node. Ties go to the placement
+that needs the fewest moves.
 
 This is a minimum-cost flow problem, solved by successive shortest paths. Seats are placed one at a time. Each
 goes to the least loaded node that it can reach, if necessary by pushing seats that are already placed to
@@ -15,16 +15,16 @@ from typing import NamedTuple
 
 
 class SeatOptions(NamedTuple):
-    """Where a service's seats are, and where else they may go. A `home` is one of these nodes."""
+    """Where a service's seats are, and where else they may go. A `preferred_node` is one of these nodes."""
 
     holders: frozenset[str]
     standbys: frozenset[str]
-    home: str | None = None
+    preferred_node: str | None = None
 
     @property
     def free_nodes(self) -> frozenset[str]:
         """The nodes for the seats that do not go home."""
-        return (self.holders | self.standbys) - {self.home}
+        return (self.holders | self.standbys) - {self.preferred_node}
 
     def moves_to(self, node: str) -> int:
         return 0 if node in self.holders else 1
@@ -48,16 +48,16 @@ def plan(services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> lis
     """Return the moves, those to a home first. `staying` counts each node's seats that cannot move."""
     placement = _Placement(services, staying)
     for role, options in sorted(services.items()):
-        homes = 0 if options.home is None else 1
-        for _ in range(len(options.holders) - homes):
+        preferred_nodes = 0 if options.preferred_node is None else 1
+        for _ in range(len(options.holders) - preferred_nodes):
             placement.add_seat(role)
     moves = []
     for role, options in sorted(services.items()):
-        nodes = placement.nodes[role] | ({options.home} if options.home else set())
+        nodes = placement.nodes[role] | ({options.preferred_node} if options.preferred_node else set())
         sources = sorted(options.holders - nodes)
         targets = sorted(nodes - options.holders)
         moves += [Move(role, source, target) for source, target in zip(sources, targets, strict=True)]
-    return sorted(moves, key=lambda move: move.target != services[move.role].home)
+    return sorted(moves, key=lambda move: move.target != services[move.role].preferred_node)
 
 
 class _Placement:
@@ -66,7 +66,9 @@ class _Placement:
     def __init__(self, services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> None:
         self.nodes: dict[str, set[str]] = {role: set() for role in sorted(services)}
         self._services = services
-        self._load = Counter(staying) + Counter(options.home for options in services.values() if options.home)
+        self._load = Counter(staying) + Counter(
+            options.preferred_node for options in services.values() if options.preferred_node
+        )
 
     def add_seat(self, role: str) -> None:
         routes = self._shortest_routes(role)

@@ -82,10 +82,10 @@ class Layout:
                 self._seats[role, node] = seat
         if not movable:
             return
-        home = self._reachable_home(role, holders.values(), standbys)
-        targets = self._targets(role, movable, standbys, home)
+        preferred_node = self._reachable_preferred_node(role, holders.values(), standbys)
+        targets = self._targets(role, movable, standbys, preferred_node)
         self.options[role] = SeatOptions(
-            frozenset(movable), targets, home if home in movable | targets else None
+            frozenset(movable), targets, preferred_node if preferred_node in movable | targets else None
         )
 
     def _fit_standbys(self, role: str, holders: Collection[str]) -> dict[str, int]:
@@ -118,35 +118,40 @@ class Layout:
             return "it is not up"
         return ""
 
-    def _reachable_home(self, role: str, holders: Collection[str], standbys: Collection[str]) -> str | None:
+    def _reachable_preferred_node(
+        self, role: str, holders: Collection[str], standbys: Collection[str]
+    ) -> str | None:
         """Return the service's home if it is there or can go there. Otherwise note why not."""
-        homes = self._homes(role)
-        if not homes:
+        preferred_nodes = self._preferred_nodes(role)
+        if not preferred_nodes:
             return None
-        if len(homes) > 1:
+        if len(preferred_nodes) > 1:
             self.notes[role] = (
-                f"has no preferred node, because the nodes disagree on --prefer ({', '.join(homes)})"
+                "has no preferred node, because the nodes disagree on --prefer "
+                f"({', '.join(preferred_nodes)})"
             )
             return None
-        (home,) = homes
-        if home in holders or home in standbys:
-            return home
-        why = self._why_unable(role, home) or "it is not a standby"
-        self.notes[role] = f"cannot move to its preferred node {home}: {why}"
+        (preferred_node,) = preferred_nodes
+        if preferred_node in holders or preferred_node in standbys:
+            return preferred_node
+        why = self._why_unable(role, preferred_node) or "it is not a standby"
+        self.notes[role] = f"cannot move to its preferred node {preferred_node}: {why}"
         return None
 
-    def _homes(self, role: str) -> list[str]:
+    def _preferred_nodes(self, role: str) -> list[str]:
         """Return each --prefer of the running supervisors. Those of earlier versions have none."""
         running = (work for runs in self.view.work(role).values() for work in runs if work.is_running)
         return sorted({known_as(work.prefer, self.view.members) for work in running if work.prefer})
 
     def _targets(
-        self, role: str, holders: Collection[str], standbys: dict[str, int], home: str | None
+        self, role: str, holders: Collection[str], standbys: dict[str, int], preferred_node: str | None
     ) -> frozenset[str]:
         """Return the standbys to which a seat may move: its home, and those that are no worse than it has."""
-        others = [node for node in holders if node != home]
+        others = [node for node in holders if node != preferred_node]
         worst = min((self._priority(role, node) for node in others), default=-1)
-        targets = frozenset(node for node, priority in standbys.items() if priority <= worst or node == home)
+        targets = frozenset(
+            node for node, priority in standbys.items() if priority <= worst or node == preferred_node
+        )
         if others and not targets:
             why = (
                 "its standbys are less preferred (they have a higher `priority` value)"

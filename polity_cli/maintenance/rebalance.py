@@ -38,7 +38,7 @@ class SeatMove(NamedTuple):
     seat: str
     source: str
     target: str
-    is_home: bool
+    is_preferred_node: bool
 
 
 class _PendingMove(NamedTuple):
@@ -157,8 +157,8 @@ class Rebalance:
 
 
 def _seat_move(layout: Layout, move: Move) -> SeatMove:
-    is_home = move.target == layout.options[move.role].home
-    return SeatMove(layout.seat_of(move), move.source, move.target, is_home)
+    is_preferred_node = move.target == layout.options[move.role].preferred_node
+    return SeatMove(layout.seat_of(move), move.source, move.target, is_preferred_node)
 
 
 def _wake_heirs(session: Session, layout: Layout) -> None:

@@ -40,16 +40,19 @@ _BETWEEN_STEPS_S = 5.0
 """Two heirs whose ledgers disagree must not pass a service back and forth at full speed."""
 
 
-def priority_of(node: str, configured: int, home: str, *, is_unfit: bool = False) -> int:
-    """Return a node's queue priority. The preferred node (`home`) is first, and `unfit` nodes are last."""
-    if is_home(node, home) and not is_unfit:
+def priority_of(node: str, configured: int, preferred_node: str, *, is_unfit: bool = False) -> int:
+    """Return a node's queue priority.
+
+    The preferred node (`preferred_node`) is first, and `unfit` nodes are last.
+    """
+    if is_preferred_node(node, preferred_node) and not is_unfit:
         return 0
-    priority = configured + 1 if home else configured
+    priority = configured + 1 if preferred_node else configured
     return priority + MAX_PRIORITY + 1 if is_unfit else priority
 
 
-def is_home(node: str, home: str) -> bool:
-    return known_as(home, [node]) == node
+def is_preferred_node(node: str, preferred_node: str) -> bool:
+    return known_as(preferred_node, [node]) == node
 
 
 def services_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:

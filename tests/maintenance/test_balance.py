@@ -19,14 +19,14 @@ def draw(seed):
         holders = rng.sample(crowded, rng.choice((1, 1, 1, 2)))
         share = rng.choice((0.3, 0.6, 1.0))
         standbys = [node for node in nodes if node not in holders and rng.random() < share]
-        home = rng.choice([*holders, *standbys]) if rng.random() < 0.2 else None
-        services[str(rng.random())] = SeatOptions(frozenset(holders), frozenset(standbys), home)
+        preferred_node = rng.choice([*holders, *standbys]) if rng.random() < 0.2 else None
+        services[str(rng.random())] = SeatOptions(frozenset(holders), frozenset(standbys), preferred_node)
     return services, {node: rng.choice((0, 0, 1, 3)) for node in nodes}
 
 
 def placements_of(options):
     found = map(frozenset, combinations(options.holders | options.standbys, len(options.holders)))
-    return [nodes for nodes in found if options.home is None or options.home in nodes]
+    return [nodes for nodes in found if options.preferred_node is None or options.preferred_node in nodes]
 
 
 def cost(services, staying, placement):
@@ -38,10 +38,12 @@ def cost(services, staying, placement):
 def after(services, moves):
     moved = dict(services)
     for role, source, target in moves:
-        holders, standbys, home = moved[role]
+        holders, standbys, preferred_node = moved[role]
         assert source in holders
         assert target in standbys
-        moved[role] = SeatOptions(holders - {source} | {target}, standbys - {target} | {source}, home)
+        moved[role] = SeatOptions(
+            holders - {source} | {target}, standbys - {target} | {source}, preferred_node
+        )
     return moved
 
 
@@ -56,7 +58,7 @@ def test_no_placement_is_more_even_or_as_even_with_fewer_moves(hundred):
         best = min(cost(services, staying, each) for each in product(*map(placements_of, services.values())))
         assert cost(services, staying, [options.holders for options in moved.values()]) == best, seed
         assert len(moves) == best[1], seed
-        assert all(options.home in (None, *options.holders) for options in moved.values()), seed
+        assert all(options.preferred_node in (None, *options.holders) for options in moved.values()), seed
         for done in range(len(moves) + 1):  # a command that was interrupted, or has finished
             assert len(plan(after(services, moves[:done]), staying)) == len(moves) - done, seed
         lengths[min(len(moves), 2)] += 1

@@ -52,8 +52,8 @@ class World:
             return layout.Layout(queues.with_missed_places(None, view, ["web"], Deadline(1)), settled)
 
 
-def options(*standbys, home=None):
-    return {"web": SeatOptions(frozenset(["n1"]), frozenset(standbys), home)}
+def options(*standbys, preferred_node=None):
+    return {"web": SeatOptions(frozenset(["n1"]), frozenset(standbys), preferred_node)}
 
 
 STUCK = {
@@ -110,7 +110,7 @@ def test_a_paused_service_counts_nowhere():
 @pytest.mark.parametrize("why", UNABLE)
 def test_a_home_that_cannot_take_over_is_no_target(why):
     (world := World()).report("n1", "n3", prefer="n2")
-    assert world.look().options == options("n2", "n3", home="n2")
+    assert world.look().options == options("n2", "n3", preferred_node="n2")
     UNABLE[why](world)
     found = world.look()
     assert found.options == options("n3")
@@ -131,7 +131,7 @@ def test_only_its_home_takes_a_service_to_a_worse_priority():
     world.report("n1", priority=1)
     assert world.look().options == options("n3")
     world.report("n3", prefer="n2")
-    assert world.look().options == options("n2", "n3", home="n2")
+    assert world.look().options == options("n2", "n3", preferred_node="n2")
 
 
 @pytest.mark.parametrize("phase", [Phase.STANDBY, Phase.STARTING, Phase.UP])

@@ -60,12 +60,12 @@ def rebalance(dry_run: bool, options: Options) -> int:
 
 
 def _line(move: SeatMove, verb: str) -> str:
-    way = "to its preferred node" if move.is_home else "to"
+    way = "to its preferred node" if move.is_preferred_node else "to"
     return f"{verb} {move.seat} from {move.source} {way} {move.target}"
 
 
 def _data(move: SeatMove) -> dict[str, object]:
-    return {"role": move.seat, "from": move.source, "to": move.target, "is_home": move.is_home}
+    return {"role": move.seat, "from": move.source, "to": move.target, "is_home": move.is_preferred_node}
 
 
 def _summary(work: Rebalance, *, dry_run: bool) -> str:

@@ -16,7 +16,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
-from polity_cli.run.spread import is_home
+from polity_cli.run.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -108,7 +108,7 @@ def _remark(session: Session, entry: _ListedService, deadline: Deadline) -> str:
 def _row(entry: _ListedService, remark: str) -> tuple[str, ...]:
     node, work, why = entry
     state = _state(entry)
-    if is_home(node, work.prefer):
+    if is_preferred_node(node, work.prefer):
         state += " (preferred)"
     state += remark
     if why:

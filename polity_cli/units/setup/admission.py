@@ -221,7 +221,7 @@ def check_cluster(
     """
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
-    warnings = _check_home(session, service, definition)
+    warnings = _check_preferred_node(session, service, definition)
     warnings += rivals.check(session, service, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
     warnings += disk_fence.admit(session.node, service.definition(), definition)
@@ -238,21 +238,24 @@ def check_cluster(
     return warnings
 
 
-def _check_home(session: Session, service: ManagedService, definition: Definition) -> list[str]:
+def _check_preferred_node(session: Session, service: ManagedService, definition: Definition) -> list[str]:
     """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
-    home = definition.prefer
-    if home is None:
+    preferred_node = definition.prefer
+    if preferred_node is None:
         return []
     nodes = {member.name for member in session.members()}
     nodes |= {voter.node for voter in session.electorate().voters}
-    if known_as(home, nodes) in nodes:
+    if known_as(preferred_node, nodes) in nodes:
         return []
-    problem = f"there is no node named {home}, so it cannot be the preferred node of {definition.role}"
-    if service.definition().prefer == home:
+    problem = (
+        f"there is no node named {preferred_node}, so it cannot be the preferred node of {definition.role}"
+    )
+    if service.definition().prefer == preferred_node:
         return [problem]
     raise BadInput(
         problem,
-        hint=f"use --prefer with one of {', '.join(sorted(nodes))}, or join {home} to the cluster first",
+        hint=f"use --prefer with one of {', '.join(sorted(nodes))}, "
+        f"or join {preferred_node} to the cluster first",
     )
 
 
