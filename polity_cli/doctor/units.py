@@ -35,13 +35,15 @@ def check_units() -> Iterator[Finding]:
 def _problems_of_members(service: ManagedService) -> Iterator[Finding]:
     definition = service.definition()
     states = inspection.look(definition.units)
-    flaws = list(inspection.inspect(service, definition, states))
-    for flaw in flaws:
-        yield Finding("units", FAIL if flaw.effect == Effect.UNGUARDED else WARN, flaw.text, flaw.hint)
-    if any(flaw.effect == Effect.UNFIT for flaw in flaws):  # a missing unit has no neighbours
+    problems = list(inspection.inspect(service, definition, states))
+    for problem in problems:
+        yield Finding(
+            "units", FAIL if problem.effect == Effect.UNGUARDED else WARN, problem.text, problem.hint
+        )
+    if any(problem.effect == Effect.UNFIT for problem in problems):  # a missing unit has no neighbours
         return
     for advice in neighbours.advice_on_what_stays(definition, states, service.options()):
-        if all(advice.problem != flaw.text for flaw in flaws):
+        if all(advice.problem != problem.text for problem in problems):
             yield Finding("units", WARN, advice.problem, advice.hint)
     for advice in advice_on_pauses(definition):
         yield Finding("units", WARN, advice.problem, advice.hint)

@@ -8,7 +8,13 @@ from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.node_problems import grouped
 from polity_cli.status.work import Level, Problem
 from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
-from polity_cli.wire.managed_services import Effect, Match, RoleResources, flaws_in, managed_services_by_role
+from polity_cli.wire.managed_services import (
+    Effect,
+    Match,
+    RoleResources,
+    managed_services_by_role,
+    problems_in,
+)
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 _DATA_DISK_PROBLEMS = {
@@ -22,7 +28,7 @@ def find_setup_problems(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
     services = managed_services_by_role(reports, only_running=True)
     for role, works in services.items():
         for node, work in works.items():
-            yield from _flaws(node, work)
+            yield from _problems(node, work)
             yield from _data_disks(node, work)
         if difference := describe_different_ids(role, works):
             yield Problem(Level.WARNING, ProblemKind.DIFFERENT_IDS, role, difference, SAME_IDS_HINT)
@@ -49,23 +55,38 @@ def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
                 yield Problem(Level.ERROR, ProblemKind.DOUBLE_MOUNT, role, text, hint, node)
 
 
-def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
+def _problems(node: str, work: WorkReport) -> Iterator[Problem]:
     """Yield at most one problem of each kind, because kind, role and node identify a problem."""
-    flaws = [flaw for flaw in flaws_in(work) if flaw.effect not in _DATA_DISK_PROBLEMS]
+    service_problems = [
+        service_problem
+        for service_problem in problems_in(work)
+        if service_problem.effect not in _DATA_DISK_PROBLEMS
+    ]
     if work.phase == Phase.UNFIT:  # the problem `unfit` names that flaw
-        flaws = [flaw for flaw in flaws if not work.why.startswith(flaw.text)]
-    errors = [flaw for flaw in flaws if flaw.effect == Effect.UNGUARDED]
-    warnings = [flaw for flaw in flaws if flaw.effect != Effect.UNGUARDED]
+        service_problems = [
+            service_problem
+            for service_problem in service_problems
+            if not work.why.startswith(service_problem.text)
+        ]
+    errors = [
+        service_problem for service_problem in service_problems if service_problem.effect == Effect.UNGUARDED
+    ]
+    warnings = [
+        service_problem for service_problem in service_problems if service_problem.effect != Effect.UNGUARDED
+    ]
     if errors:
         text = (
             f"{work.role} is not protected against split brain on {node}: "
-            f"{'; '.join(flaw.text for flaw in errors)}"
+            f"{'; '.join(service_problem.text for service_problem in errors)}"
         )
         yield Problem(
             Level.ERROR, ProblemKind.UNGUARDED, work.role, text, f"on {node}: {errors[0].hint}", node
         )
     if warnings:
-        text = f"{work.role} has a setup problem on {node}: {'; '.join(flaw.text for flaw in warnings)}"
+        text = (
+            f"{work.role} has a setup problem on {node}: "
+            f"{'; '.join(service_problem.text for service_problem in warnings)}"
+        )
         yield Problem(
             Level.WARNING, ProblemKind.FLAWED_TIE, work.role, text, f"on {node}: {warnings[0].hint}", node
         )
@@ -73,9 +94,12 @@ def _flaws(node: str, work: WorkReport) -> Iterator[Problem]:
 
 def _data_disks(node: str, work: WorkReport) -> Iterator[Problem]:
     for effect, (level, kind, summary) in _DATA_DISK_PROBLEMS.items():
-        found = [flaw for flaw in flaws_in(work) if flaw.effect == effect]
+        found = [service_problem for service_problem in problems_in(work) if service_problem.effect == effect]
         if found:
-            text = f"{work.role} {summary} on {node}: {'; '.join(flaw.text for flaw in found)}"
+            text = (
+                f"{work.role} {summary} on {node}: "
+                f"{'; '.join(service_problem.text for service_problem in found)}"
+            )
             yield Problem(level, kind, work.role, text, f"on {node}: {found[0].hint}", node)
 
 

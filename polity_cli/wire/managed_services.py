@@ -45,14 +45,14 @@ class Disk(NamedTuple):
 
 
 class Findings(NamedTuple):
-    flaws: tuple[ServiceProblem, ...] = ()
+    problems: tuple[ServiceProblem, ...] = ()
     disks: tuple[Disk, ...] = ()
     account_ids: tuple[str, ...] = ()
 
     def added_to(self, work: WorkReport) -> WorkReport:
         return work._replace(
-            flaws=tuple(f"{flaw.effect} {flaw.text}" for flaw in self.flaws),
-            flaw_hints=tuple(flaw.hint for flaw in self.flaws),
+            flaws=tuple(f"{problem.effect} {problem.text}" for problem in self.problems),
+            flaw_hints=tuple(problem.hint for problem in self.problems),
             disk_sources=tuple(disk.source for disk in self.disks),
             account_ids=self.account_ids,
             disk_uuids=tuple(disk.uuid for disk in self.disks),
@@ -71,9 +71,9 @@ def managed_services_by_role(
     return dict(sorted(services.items()))
 
 
-def flaws_in(work: WorkReport) -> Iterator[ServiceProblem]:
-    for flaw, hint in zip(work.flaws, work.flaw_hints, strict=False):
-        effect, _, text = flaw.partition(" ")
+def problems_in(work: WorkReport) -> Iterator[ServiceProblem]:
+    for problem, hint in zip(work.flaws, work.flaw_hints, strict=False):
+        effect, _, text = problem.partition(" ")
         yield ServiceProblem(effect, text, hint)
 
 

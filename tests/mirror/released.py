@@ -18,6 +18,8 @@ _RENAMED = {
     "Flaw": "ServiceProblem",
     "wire.ties": "wire.managed_services",
     "patience_s": "wait_limit_s",
+    "flaws": "problems",
+    "flaws_without_fence": "problems_without_fence",
 }
 """The current spelling of names that the release's mirror code shares with other packages and the tests."""
 

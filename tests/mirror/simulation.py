@@ -130,7 +130,7 @@ class Mirrored(ServiceSimulation):
         for code in {mirror, *self._code.values()}:
             patch.setattr(code.storage.MirrorStorage, "resource", lambda _: self._resource())
             patch.setattr(code.resources, "find", lambda _: self._resource())
-            patch.setattr(code.resources, "flaws", lambda _: iter(()))
+            patch.setattr(code.resources, "problems", lambda _: iter(()))
             patch.setattr(code.drbd, "status", self._status)
             patch.setattr(code.drbd, "run", self._run_tool)
             patch.setattr(code.nfs, "_UNITS", frozenset(self.script.units))

@@ -62,11 +62,11 @@ def folder(tmp_path, monkeypatch, calls):
 def test_polity_checks_the_handler_that_drbd_runs(folder, name, after, is_accepted):
     (folder / "r0.res").write_text(RESOURCE.replace(after, f'{after} {name} "crm-fence-peer.sh";'))
     assert ("polity" in drbd.run("drbdadm", "fence-peer", "r0")) == is_accepted
-    flaws = list(resources.flaws(resources.find("/dev/drbd0")))
+    problems = list(resources.problems(resources.find("/dev/drbd0")))
     if is_accepted:
-        assert not flaws
+        assert not problems
     else:
-        assert "DRBD runs `crm-fence-peer.sh` instead" in flaws[0].text
+        assert "DRBD runs `crm-fence-peer.sh` instead" in problems[0].text
 
 
 @pytest.mark.parametrize(
@@ -84,8 +84,8 @@ def test_polity_checks_the_handler_that_drbd_runs(folder, name, after, is_accept
 def test_risky_settings_are_warnings(folder, text, words):
     (folder / "r0.res").write_text(RESOURCE.replace("handlers {", text))
     resource = resources.find("/dev/drbd0")
-    assert not list(resources.flaws(resource))
-    assert [words in flaw.text for flaw in resources.warnings(resource)] == ([True] if words else [])
+    assert not list(resources.problems(resource))
+    assert [words in problem.text for problem in resources.warnings(resource)] == ([True] if words else [])
 
 
 @pytest.mark.parametrize("status", [STATUS, ""], ids=["up", "after a boot"])
@@ -94,7 +94,7 @@ def test_an_error_in_another_file_is_only_a_warning(folder, monkeypatch, draft, 
     monkeypatch.setattr(drbd, "status", lambda: status)
     (folder / "r1.res").write_text(draft)
     resource = resources.find("/dev/drbd0")
-    assert not list(resources.flaws(resource))
+    assert not list(resources.problems(resource))
     (warning,) = resources.warnings(resource)
     assert "error unrelated to r0" in warning.text
     options = configuration.drbdadm_options(resource.fallback)

@@ -60,7 +60,7 @@ def test_each_device_has_its_own_state(texts):
 def test_the_settings_of_the_recipe_are_admitted(texts, source):
     texts["sources"] = source
     assert mirror().admit("db1") == []
-    assert not list(mirror().flaws())
+    assert not list(mirror().problems())
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
     with pytest.raises((BadInput, Unfit)) as refusal:
         mirror().admit("db1")
     assert words in str(refusal.value)
-    assert [flaw.text for flaw in mirror().flaws()] == [str(refusal.value)]
+    assert [problem.text for problem in mirror().problems()] == [str(refusal.value)]
 
 
 def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkeypatch):
@@ -143,7 +143,7 @@ def test_a_primary_without_its_peer_is_not_adopted(texts):
 )
 def test_another_fence_gets_a_warning_unless_drbd_guards_itself(texts, setting, count):
     texts["show"] = texts["show"].replace("resource-and-stonith", setting)
-    assert len(list(mirror().flaws_without_fence())) == count
+    assert len(list(mirror().problems_without_fence())) == count
 
 
 def test_a_role_and_its_resource_have_the_same_names_on_all_nodes():
@@ -165,9 +165,9 @@ def test_a_handler_that_fails_refuses_even_without_standard_streams():
 
 def test_a_pending_resize_is_a_warning(texts, monkeypatch):
     monkeypatch.setattr(identity, "needs_resize", lambda _: True)
-    (flaw,) = mirror().flaws()
-    assert flaw.effect == "doubtful"
-    assert "drbdadm resize r0" in flaw.hint
+    (problem,) = mirror().problems()
+    assert problem.effect == "doubtful"
+    assert "drbdadm resize r0" in problem.hint
 
 
 @pytest.mark.parametrize(
@@ -184,5 +184,5 @@ def test_a_resync_that_never_starts_is_reported_as_frozen(texts, monkeypatch, tm
         monkeypatch.setattr(keeper, "boottime_s", lambda now_s=now_s: now_s)
         condition = storage.check_holder(SimpleNamespace(client=None))
     assert condition.fields["mirror_state"] == state
-    assert bool(condition.flaws) == (state == "frozen")
+    assert bool(condition.problems) == (state == "frozen")
     assert condition.unfit is None

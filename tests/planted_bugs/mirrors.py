@@ -205,7 +205,7 @@ def a_failed_inspection_stops_the_service(patch):
 
     def check_holder(storage, access):
         condition = shipped(storage, access)
-        return condition._replace(unfit=condition.flaws[0]) if condition.flaws else condition
+        return condition._replace(unfit=condition.problems[0]) if condition.problems else condition
 
     patch.setattr(MirrorStorage, "check_holder", check_holder)
 

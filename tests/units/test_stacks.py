@@ -129,8 +129,8 @@ def test_the_unit_tells_which_stack_it_starts(state, found):
 )
 def test_a_stack_that_cannot_be_found_is_named_by_add_and_by_the_status(line):
     kind = kind_of(SHOP, unit(line))
-    (flaw,) = kind.blind_spots(ALONE, unit(line))
-    assert next(kind.caveats(ALONE, unit(line))).startswith(flaw.text)
+    (problem,) = kind.blind_spots(ALONE, unit(line))
+    assert next(kind.caveats(ALONE, unit(line))).startswith(problem.text)
 
 
 @pytest.mark.parametrize("line", ["docker compose up", "docker start web"])
@@ -254,10 +254,10 @@ def test_a_stack_is_not_up_before_its_containers_are(docker, members):
 def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
     docker.put("web", policy="unless-stopped")
     kind = kind_of(SHOP, unit())
-    (flaw,) = kind.flaws({SHOP: unit()})
-    assert flaw.effect == Effect.UNGUARDED
-    assert flaw.hint.endswith("`docker update --restart=no web`")
-    assert not list(kind.flaws({DOCKER: STOPPED, SHOP: unit()}))
+    (problem,) = kind.problems({SHOP: unit()})
+    assert problem.effect == Effect.UNGUARDED
+    assert problem.hint.endswith("`docker update --restart=no web`")
+    assert not list(kind.problems({DOCKER: STOPPED, SHOP: unit()}))
 
 
 def test_add_finds_a_restart_policy_before_any_container_has_it(docker):

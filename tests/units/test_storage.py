@@ -143,8 +143,8 @@ def test_a_disk_that_forgets_gets_a_warning_and_without_a_quorum_an_error(monkey
     site = _Site(monkeypatch)
     assert "loses its reservation" in site.on("b").admit("b")[0]
     site.target.restart()
-    (flaw,) = site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).flaws
-    assert (flaw.effect, site.target.keys) == (Effect.UNGUARDED, {})
+    (problem,) = site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).problems
+    assert (problem.effect, site.target.keys) == (Effect.UNGUARDED, {})
 
 
 @pytest.mark.parametrize("node", "ab")
@@ -213,7 +213,7 @@ def test_add_reports_the_missing_directory_of_lio_and_leaves_no_key(paths, monke
 def test_a_directory_that_disappears_later_is_reported_and_does_not_disturb_the_holder(paths, monkeypatch):
     site = _Site(monkeypatch, LioTarget, paths=paths)
     site.target.has_directory = False
-    assert not site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).flaws
+    assert not site.on("a").check_holder(Access(None, "a", 1, NO_QUORUM, Stop())).problems
     with pytest.raises(Unfit, match="cannot save reservations"):
         site.on("a").admit("a")
     with pytest.raises(Unfit, match="cannot save reservations"):

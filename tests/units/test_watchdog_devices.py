@@ -42,18 +42,18 @@ def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(
     monkeypatch.setattr(watchdog, "_ask", lambda: watchdog._OwnerAnswer(True, 3, ""))
     machine("class/watchdog/watchdog0", identity="iTCO_wdt", nowayout=0)
     assert chosen() == "iTCO_wdt", "an existing tie keeps running"
-    assert "softdog" in next(watchdog.flaws()).hint
+    assert "softdog" in next(watchdog.problems()).hint
     with pytest.raises(Unfit, match="may not work as a fence"):
         watchdog.check_trusted()
 
     machine("class/watchdog/watchdog1", identity="i6300ESB timer", nowayout=0)
     assert watchdog_owner.WatchdogSelector().open().candidate.identity == "iTCO_wdt", "it may still be armed"
     assert chosen() == "i6300ESB timer"
-    assert "polity service reload" in next(watchdog.flaws()).hint
+    assert "polity service reload" in next(watchdog.problems()).hint
     watchdog.check_trusted()
 
     machine(".", config='watchdog_device = "iTCO_wdt"')
-    assert (chosen(), list(watchdog.flaws())) == ("iTCO_wdt", [])
+    assert (chosen(), list(watchdog.problems())) == ("iTCO_wdt", [])
     machine(".", config='watchdog_device = "/dev/typo"')
     with pytest.raises(OSError, match="no device matches"):
         chosen()

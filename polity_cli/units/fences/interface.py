@@ -27,7 +27,7 @@ class Fencing:
     def check_new(self) -> None:
         """Raise Unfit if a tie must not begin to rely on the fence on this node."""
 
-    def flaws(self) -> Iterator[ServiceProblem]:
+    def problems(self) -> Iterator[ServiceProblem]:
         """Yield what is wrong with the fence of a standing tie. Raises Unfit, OSError."""
         yield from ()
 

@@ -85,8 +85,8 @@ class WatchdogFence(Fencing):
     def check_new(self) -> None:
         check_trusted()
 
-    def flaws(self) -> Iterator[ServiceProblem]:
-        return flaws()
+    def problems(self) -> Iterator[ServiceProblem]:
+        return problems()
 
     def shared_units(self) -> dict[str, str]:
         return {UNIT: _owner_unit()}
@@ -172,7 +172,7 @@ def check_trusted() -> None:
         raise Unfit(_doubt_of(usable[0]), hint=_OTHER_DEVICE)
 
 
-def flaws() -> Iterator[ServiceProblem]:
+def problems() -> Iterator[ServiceProblem]:
     """Yield a flaw if the owner's device is known not to reset. The tie keeps running on it."""
     answer = _ask()
     usable = [found for found in watchdog_devices.listed() if not found.obstacle]

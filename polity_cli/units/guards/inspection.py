@@ -85,18 +85,18 @@ def inspect(
                 "during a boot",
                 repeat,
             )
-    yield from flaws_of_members(definition, states)
+    yield from problems_of_members(definition, states)
     if definition.is_plain:  # `add` accepts such a container with a warning, so this is no error either
         for unit, state in states.items():
-            for flaw in kind_of(unit, state).revivals(definition, state):
-                yield flaw._replace(effect=Effect.DOUBTFUL)
+            for problem in kind_of(unit, state).revivals(definition, state):
+                yield problem._replace(effect=Effect.DOUBTFUL)
     for unit, state in states.items():
         yield from kind_of(unit, state).blind_spots(definition, state)
     yield from _missing_files(definition, states)
     yield from upgrade_risks(states)
-    yield from _flaws_of_supervisor(service, definition)
-    yield from fence_of(service, definition).flaws()
-    yield from _flaws_of_storage(definition)
+    yield from _problems_of_supervisor(service, definition)
+    yield from fence_of(service, definition).problems()
+    yield from _problems_of_storage(definition)
     yield from _failed_change(service)
 
 
@@ -110,13 +110,13 @@ def _failed_change(service: ManagedService) -> Iterator[ServiceProblem]:
     yield ServiceProblem(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
 
 
-def _flaws_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
+def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
     if definition.fence == Fence.DISK:
-        yield from storage_of(definition).flaws()
+        yield from storage_of(definition).problems()
         return
     with suppress(Unfit, OSError):  # most disks cannot fence
         storage = storage_of(definition)
-        yield from storage.flaws_without_fence()
+        yield from storage.problems_without_fence()
         if definition.mounts and storage.is_fenced():
             text = (
                 "the disk is still fenced by --fence disk, so it may reject writes from this node, which "
@@ -147,7 +147,7 @@ def _is_guarded(service: ManagedService, state: State) -> bool:
     return False
 
 
-def _flaws_of_supervisor(service: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
+def _problems_of_supervisor(service: ManagedService, definition: Definition) -> Iterator[ServiceProblem]:
     text = f"after a reboot, this node would not be a standby for {definition.text}"
     if not service.command():
         yield ServiceProblem(
@@ -172,14 +172,14 @@ def _missing_files(definition: Definition, states: Mapping[str, State]) -> Itera
             return
 
 
-def flaws_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+def problems_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield the flaws that polity's files cannot remove, and that `add` refuses. Raises Unfit, OSError."""
     for unit, state in states.items():
         kind = kind_of(unit, state)
-        if flaw := kind.flaw_of_file(state):
-            yield flaw
+        if problem := kind.problem_of_file(state):
+            yield problem
             continue
-        yield from kind.flaws(states)
+        yield from kind.problems(states)
         if not definition.is_plain:
             yield from kind.revivals(definition, state)
         yield from _later_drop_ins(state)
@@ -193,8 +193,8 @@ def _sessions_of_followers(definition: Definition, state: State) -> Iterator[Ser
     followers = {*related(state, "BoundBy"), *parts_of(state)} - set(definition.units)
     services = sorted(name for name in followers if name.endswith(".service"))
     for name, follower in look(services).items():
-        for flaw in login_sessions.flaws(follower):
-            yield flaw._replace(hint=f"list {name} in `polity service add` too, because {flaw.hint}")
+        for problem in login_sessions.problems(follower):
+            yield problem._replace(hint=f"list {name} in `polity service add` too, because {problem.hint}")
 
 
 def _later_drop_ins(state: State) -> Iterator[ServiceProblem]:

@@ -55,8 +55,8 @@ def advice_on_what_stays(
     yield from _dependent_units(definition, moving, parts, options)
     yield from _layers(definition, states)
     for unit, state in states.items():
-        for flaw in kind_of(unit, state).revivals(definition, state):
-            yield Advice(flaw.text, flaw.hint)
+        for problem in kind_of(unit, state).revivals(definition, state):
+            yield Advice(problem.text, problem.hint)
 
 
 def _needed_units(

@@ -19,7 +19,7 @@ class Repair:
     """Make this when the supervisor starts, so that it knows the line and the code that run."""
 
     def __init__(self, service: ManagedService) -> None:
-        self.flaws: list[ServiceProblem] = []
+        self.problems: list[ServiceProblem] = []
         """Why the latest attempt has failed."""
         self._service = service
         self._command = service.command()
@@ -32,11 +32,11 @@ class Repair:
         unguarded = inspection.unguarded(self._service, states)
         if not unguarded:
             self._reloaded_for = []
-        return bool(self.flaws or unguarded != self._reloaded_for or self.changes(states).paths)
+        return bool(self.problems or unguarded != self._reloaded_for or self.changes(states).paths)
 
     def attempt(self) -> bool:
         """Repair the files, and reload systemd. Returns False if another process is changing ties."""
-        self.flaws = []
+        self.problems = []
         try:
             with layout.changing(timeout_s=0):
                 self._repair()
@@ -44,7 +44,7 @@ class Repair:
             return False
         except Unfit as error:
             hint = "fix the cause; polity will retry automatically"
-            self.flaws = [
+            self.problems = [
                 ServiceProblem(Effect.DOUBTFUL, f"polity cannot repair its unit files: {error}", hint)
             ]
         return True

@@ -22,7 +22,7 @@ from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProb
 
 _AT_REST_S = 120.0
 """Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
-_WITH_FLAW_S = 15.0
+_WITH_PROBLEM_S = 15.0
 """Not each correction comes with a reload."""
 _DISK_CHECK_S = 10.0
 """The interval between checks of the data disks. A check costs two small processes for each mounted disk."""
@@ -50,22 +50,22 @@ class ServiceInspector:
 
     def check_fit(self) -> None:
         """Raise Unfit if the latest inspection has found that the members cannot start. Never waits."""
-        for flaw in self._findings.flaws:
-            if flaw.effect == Effect.UNFIT:
-                raise Unfit(flaw.text, hint=flaw.hint)
+        for problem in self._findings.problems:
+            if problem.effect == Effect.UNFIT:
+                raise Unfit(problem.text, hint=problem.hint)
 
     def _run(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
         systemd_signals.on_reload(self._wakeup.wake)
         with ending.waking(self._wakeup.wake):
             while not ending.is_set():
-                findings = Findings(self._find_flaws(), self._find_disks(), self._find_account_ids())
+                findings = Findings(self._find_problems(), self._find_disks(), self._find_account_ids())
                 logger.debug("the inspection of %s has found %s", self._service.stem, findings)
                 if findings != self._findings and not ending.is_set():
-                    _log_new(findings.flaws, self._findings.flaws)
+                    _log_new(findings.problems, self._findings.problems)
                     self._findings = findings
                     self._publish(on_findings)
                 if not ending.wait(_PAUSE_S):
-                    self._wakeup.sleep(_WITH_FLAW_S if findings.flaws else _AT_REST_S)
+                    self._wakeup.sleep(_WITH_PROBLEM_S if findings.problems else _AT_REST_S)
 
     def _watch_disks(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
         data_disks = [DataDisk(unit) for unit in self._definition.mounts]
@@ -79,17 +79,17 @@ class ServiceInspector:
 
     def _publish(self, on_findings: Callable[[Findings], object]) -> None:
         with self._publish_lock:
-            on_findings(self._findings._replace(flaws=(*self._disk_problems, *self._findings.flaws)))
+            on_findings(self._findings._replace(problems=(*self._disk_problems, *self._findings.problems)))
 
-    def _find_flaws(self) -> tuple[ServiceProblem, ...]:
+    def _find_problems(self) -> tuple[ServiceProblem, ...]:
         try:
             states = inspection.look(self._definition.units)
             if self._repair.is_due(states):
                 if not self._repair.attempt():  # files that `add` is changing are no flaw
                     self._wakeup.wake()
-                    return self._findings.flaws
+                    return self._findings.problems
                 states = inspection.look(self._definition.units)
-            return (*inspection.inspect(self._service, self._definition, states), *self._repair.flaws)
+            return (*inspection.inspect(self._service, self._definition, states), *self._repair.problems)
         except (Unfit, OSError, ValueError) as error:
             # Silence is not "well", so what was found stays.
             failure = ServiceProblem(
@@ -97,10 +97,10 @@ class ServiceInspector:
                 "polity cannot inspect the service's units",
                 "see `journalctl -u 'polity-service@*'`",
             )
-            if failure in self._findings.flaws:
-                return self._findings.flaws
+            if failure in self._findings.problems:
+                return self._findings.problems
             logger.warning("cannot inspect the service's units: %s", error)
-            return (*self._findings.flaws, failure)
+            return (*self._findings.problems, failure)
 
     def _find_disks(self) -> tuple[Disk, ...]:
         """Describe the disks. One that has become unreadable, as on LVM after a move, keeps its UUID."""
@@ -110,7 +110,7 @@ class ServiceInspector:
     def _find_account_ids(self) -> tuple[str, ...]:
         try:
             return account_ids(self._definition)
-        except Unfit:  # `_find_flaws` reports that systemd does not answer
+        except Unfit:  # `_find_problems` reports that systemd does not answer
             return self._findings.account_ids
 
 

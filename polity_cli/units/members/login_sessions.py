@@ -146,7 +146,7 @@ def unproven_processes(state: State) -> set[int]:
     return set()
 
 
-def flaws(state: State) -> Iterator[ServiceProblem]:
+def problems(state: State) -> Iterator[ServiceProblem]:
     """Yield a flaw while a service seems to have processes that polity would not end. Raises OSError."""
     if pids := unproven_processes(state):
         unit = state["Id"]

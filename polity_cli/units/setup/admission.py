@@ -89,8 +89,8 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
         kind_of(unit, states[unit]).check(states[unit], state_dir)
     if states and (refusal := Ordering(states).refusal(definition)):
         raise refusal
-    for flaw in inspection.flaws_of_members(definition, states):
-        raise BadInput(flaw.text, hint=flaw.hint)
+    for problem in inspection.problems_of_members(definition, states):
+        raise BadInput(problem.text, hint=problem.hint)
     for unit, state in states.items():
         kind_of(unit, state).check_in_definition(definition, state)
     if definition.addresses:

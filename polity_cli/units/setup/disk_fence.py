@@ -37,7 +37,9 @@ def admit(node: str, before: Definition, after: Definition) -> list[str]:
 
 def _risks_without_fence(definition: Definition) -> list[str]:
     with suppress(Unfit):
-        return [f"{flaw.text}; {flaw.hint}" for flaw in storage_of(definition).flaws_without_fence()]
+        return [
+            f"{problem.text}; {problem.hint}" for problem in storage_of(definition).problems_without_fence()
+        ]
     return []
 
 

@@ -26,7 +26,7 @@ class Access(NamedTuple):
 class Condition(NamedTuple):
     """What a check adds to the node's report. Each of the `fields` of `WorkReport` stays until it is set."""
 
-    flaws: tuple[ServiceProblem, ...] = ()
+    problems: tuple[ServiceProblem, ...] = ()
     fields: Mapping[str, object] = MappingProxyType({})
     unfit: ServiceProblem | None = None
     """Has the effect of raising Unfit, for a check that also has fields to report."""
@@ -52,11 +52,11 @@ class Storage(ABC):
     def admit(self, node: str) -> list[str]:
         """Raise BadInput or Unfit if `add` must refuse the fence on this node. Returns warnings."""
 
-    def flaws(self) -> Iterator[ServiceProblem]:
+    def problems(self) -> Iterator[ServiceProblem]:
         """Yield what is wrong with the set-up of a standing tie."""
         yield from ()
 
-    def flaws_without_fence(self) -> Iterator[ServiceProblem]:
+    def problems_without_fence(self) -> Iterator[ServiceProblem]:
         """Yield what a tie with another fence risks on this storage."""
         yield from ()
 

@@ -42,8 +42,8 @@ class SharedDisks(Storage):
 
     def admit(self, node: str) -> list[str]:
         disks = self._search()
-        for flaw in self._other_uses(disks):
-            raise BadInput(flaw.text, hint=flaw.hint)
+        for problem in self._other_uses(disks):
+            raise BadInput(problem.text, hint=problem.hint)
         key = Key.of(self._definition.role, node)
         for disk in disks:
             found = reservations.reservation_of_role(disk, key)
@@ -64,7 +64,7 @@ class SharedDisks(Storage):
             if not disk.can_persist
         ]
 
-    def flaws(self) -> Iterator[ServiceProblem]:
+    def problems(self) -> Iterator[ServiceProblem]:
         try:
             disks = self._search()
         except Unfit:  # the supervisor's checks report that, and sooner see its end
@@ -157,7 +157,7 @@ class SharedDisks(Storage):
         except (Unfit, OSError) as error:
             text = f"polity cannot check the reservation: {error}"
             return Condition((ServiceProblem(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
-        return Condition(tuple(flaw for disk in lost for flaw in self._take_again(disk, access)))
+        return Condition(tuple(problem for disk in lost for problem in self._take_again(disk, access)))
 
     def _take_again(self, disk: ScsiDisk, access: Access) -> Iterator[ServiceProblem]:
         try:

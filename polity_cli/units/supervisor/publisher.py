@@ -57,8 +57,8 @@ class StatusPublisher:
     def publish_findings(self, storage: Condition) -> None:
         """Send what the inspection and the checks of the storage have found, if that has changed."""
         inspected = self._inspected
-        only_of_storage = [flaw for flaw in storage.flaws if flaw not in inspected.flaws]
-        findings = inspected._replace(flaws=(*inspected.flaws, *only_of_storage))
+        only_of_storage = [problem for problem in storage.problems if problem not in inspected.problems]
+        findings = inspected._replace(problems=(*inspected.problems, *only_of_storage))
         if findings != self._findings:
             self._findings = findings
             self.reporter.on_findings(findings)

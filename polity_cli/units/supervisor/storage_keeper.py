@@ -83,21 +83,21 @@ class StorageKeeper:
         A holder's failure is added as a warning, since a pin keeps it running.
         """
         found = self._shift.result.condition
-        flaw = _HANGS if self._hangs else found.unfit
-        if flaw is None or self._shift.goal is not _StorageGoal.HOLD:
+        problem = _HANGS if self._hangs else found.unfit
+        if problem is None or self._shift.goal is not _StorageGoal.HOLD:
             return found
-        return found._replace(flaws=(*found.flaws, flaw._replace(effect=Effect.DOUBTFUL)))
+        return found._replace(problems=(*found.problems, problem._replace(effect=Effect.DOUBTFUL)))
 
     def trouble(self) -> EligibilityProblem | None:
         """Return why the node cannot be a standby or continue its term. This is thread-safe."""
         shift = self._shift
         holds = shift.goal is _StorageGoal.HOLD
-        flaw = shift.result.condition.unfit if holds else self._unfit
+        problem = shift.result.condition.unfit if holds else self._unfit
         is_at_work = holds and (shift.result.is_done or shift.is_adopted)
         if self._hangs and not is_at_work:
-            flaw = _HANGS
+            problem = _HANGS
         is_excused = (self._storage or Storage).predicts_failures
-        return EligibilityProblem(flaw.text, flaw.hint, is_excused) if flaw else None
+        return EligibilityProblem(problem.text, problem.hint, is_excused) if problem else None
 
     def after_members(self, stop: StopFacts) -> StopFacts:
         """Return how far a stop has come, with the release of the storage as its last step."""
@@ -106,8 +106,8 @@ class StorageKeeper:
         result = self._shift.result if self._shift.goal is _StorageGoal.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
-        if flaw := _HANGS if self._hangs else result.condition.unfit:
-            return StopFacts(left=flaw.text, is_under_way=False, is_stuck=True)
+        if problem := _HANGS if self._hangs else result.condition.unfit:
+            return StopFacts(left=problem.text, is_under_way=False, is_stuck=True)
         return StopFacts(left="the storage is not yet released")
 
     @property
@@ -168,9 +168,9 @@ class StorageKeeper:
             result, pause_s = self._attempt(shift)
             has_hung = self._hangs
             self._called_s = inf
-            for flaw in result.condition.flaws:
-                if flaw not in shift.result.condition.flaws and not shift.over.is_set():
-                    logger.warning("%s; %s", flaw.text, flaw.hint)
+            for problem in result.condition.problems:
+                if problem not in shift.result.condition.problems and not shift.over.is_set():
+                    logger.warning("%s; %s", problem.text, problem.hint)
             if shift.goal is _StorageGoal.STAND_BY:
                 self._unfit = result.condition.unfit
             if result != shift.result or has_hung:
@@ -189,14 +189,14 @@ class StorageKeeper:
             condition = Condition(unfit=ServiceProblem(Effect.UNFIT, str(error), hint))
             if self._storage is None and shift.goal is _StorageGoal.HOLD and shift.result.is_done:
                 # Failing to look up the storage after a reload says nothing about the running service.
-                condition = Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, str(error), hint),))
+                condition = Condition(problems=(ServiceProblem(Effect.DOUBTFUL, str(error), hint),))
             if shift.goal in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
-            flaw = ServiceProblem(
+            problem = ServiceProblem(
                 Effect.DOUBTFUL, f"--fence disk is waiting for the voters: {error}", "see `polity status`"
             )
-            condition = shift.result.condition._replace(flaws=(flaw,))
+            condition = shift.result.condition._replace(problems=(problem,))
         return shift.result._replace(condition=condition), pause_s
 
     def _call(self, storage: Storage, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:

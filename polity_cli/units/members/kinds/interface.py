@@ -56,7 +56,7 @@ class MemberKind(ABC):
         """Like `check`, for what depends on the other members. It comes after the search for flaws."""
         return
 
-    def flaw_of_file(self, state: State) -> ServiceProblem | None:
+    def problem_of_file(self, state: State) -> ServiceProblem | None:
         """Return why systemd has no usable file for the unit. No other flaw is sought then."""
         quoted = shell_word(self.name)
         if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
@@ -70,7 +70,7 @@ class MemberKind(ABC):
         return None
 
     @abstractmethod
-    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+    def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         """Yield the flaws that polity's files cannot remove. `states` has all named units."""
 
     def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:

@@ -44,13 +44,13 @@ class MountKind(MemberKind):
         if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
             raise BadInput(f"each node needs its own {point}", hint="list only mounts that the nodes share")
 
-    def flaw_of_file(self, state: State) -> ServiceProblem | None:
-        flaw = super().flaw_of_file(state)
-        if flaw is None and not state["FragmentPath"]:
+    def problem_of_file(self, state: State) -> ServiceProblem | None:
+        problem = super().problem_of_file(state)
+        if problem is None and not state["FragmentPath"]:
             return ServiceProblem(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
-        return flaw
+        return problem
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+    def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if state["TriggeredBy"]:
             hint = "remove the automount, and run `systemctl daemon-reload`"

@@ -46,7 +46,7 @@ class ServiceKind(MemberKind):
                 hint="restart it if its daemon has died, or set Type=oneshot if it has no daemon",
             )
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+    def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if re.search(r"\bpolity(_cli)? (run|service) ", state["ExecStart"]):
             where = f"`systemctl cat {shell_word(self.name)}` shows where it calls polity"
@@ -68,7 +68,7 @@ class ServiceKind(MemberKind):
                 f"{self.name} refuses to be started or stopped",
                 "add the unit that starts it instead",
             )
-        yield from login_sessions.flaws(state)
+        yield from login_sessions.problems(state)
 
     def needed_file(self, state: State) -> str:
         if state["RootDirectory"] or state["RootImage"]:

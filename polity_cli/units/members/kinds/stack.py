@@ -38,8 +38,8 @@ class StackKind(ContainerKind):
         stack = self._workload(state)
         config = None if DOCKER in definition.units else ComposeConfig.of(stack.command)
         if config and config.with_restart_policy:
-            flaw = self._restart_policy(stack, config.with_restart_policy)
-            raise BadInput(flaw.text, hint=flaw.hint)
+            problem = self._restart_policy(stack, config.with_restart_policy)
+            raise BadInput(problem.text, hint=problem.hint)
         if is_up(state):
             with suppress(Unfit):  # the supervisor reports a silent engine
                 self._check_running(stack, state)
@@ -53,8 +53,8 @@ class StackKind(ContainerKind):
                 hint="start the container again, or take its service out of the stack",
             )
 
-    def flaws(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
-        yield from super().flaws(states)
+    def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+        yield from super().problems(states)
         if DOCKER in states:
             return
         stack = self._workload(states[self.name])
@@ -99,8 +99,8 @@ class StackKind(ContainerKind):
         return f"add `-p NAME` with the current project name to every Compose command in {self.name}"
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        for flaw in self.blind_spots(definition, state):
-            yield flaw.text
+        for problem in self.blind_spots(definition, state):
+            yield problem.text
         yield from super().caveats(definition, state)
 
     def _has_lost_its_daemon(self, state: State) -> bool:

@@ -152,7 +152,7 @@ def find_supported(sources: Sequence[str]) -> Resource:
     return resource
 
 
-def flaws(resource: Resource) -> Iterator[ServiceProblem]:
+def problems(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield what keeps DRBD from asking polity, now or after a boot. Raises Unfit."""
     adjust = f"run `drbdadm adjust {resource.name}`"
     lines = _lacking_lines({"fencing": "dont-care", **resource.options})

@@ -49,7 +49,7 @@ class MirrorStorage(Storage):
     def __init__(self, definition: Definition, mirrored: Sequence[str]) -> None:
         self._definition = definition
         self._mirrored = mirrored
-        self._configuration_flaw: ServiceProblem | None = None
+        self._configuration_problem: ServiceProblem | None = None
         self._next_reading_s = -inf
 
     def resource(self) -> Resource:
@@ -74,17 +74,17 @@ class MirrorStorage(Storage):
             return
         try:
             keeper.reconfigure(resources.find(self._mirrored[0]))
-            self._configuration_flaw = None
+            self._configuration_problem = None
         except Unfit as error:
-            self._configuration_flaw = ServiceProblem(Effect.UNFIT, str(error), error.hint)
+            self._configuration_problem = ServiceProblem(Effect.UNFIT, str(error), error.hint)
         self._next_reading_s = boottime_s() + _CONFIGURATION_S
 
     # For commands and the inspection
 
     def admit(self, node: str) -> list[str]:
         resource = self.resource()
-        for flaw in resources.flaws(resource):
-            raise BadInput(flaw.text, hint=flaw.hint)
+        for problem in resources.problems(resource):
+            raise BadInput(problem.text, hint=problem.hint)
         replica = drbd.observe(resource.minor)
         if replica.is_primary and not (replica.is_up_to_date and replica.sees_peer_disk):
             raise Unfit(
@@ -93,12 +93,12 @@ class MirrorStorage(Storage):
                 hint="first connect both DRBD nodes, with their disks attached; /proc/drbd should show "
                 "cs:Connected",
             )
-        return [f"{flaw.text}; {flaw.hint}" for flaw in resources.warnings(resource)]
+        return [f"{problem.text}; {problem.hint}" for problem in resources.warnings(resource)]
 
-    def flaws(self) -> Iterator[ServiceProblem]:
+    def problems(self) -> Iterator[ServiceProblem]:
         try:
             resource = self.resource()
-            yield from resources.flaws(resource)
+            yield from resources.problems(resource)
             yield from resources.warnings(resource)
             with suppress(OSError):  # the supervisor reports a disk that it cannot read
                 if identity.needs_resize(resource.minor):
@@ -106,7 +106,7 @@ class MirrorStorage(Storage):
         except Unfit as error:
             yield ServiceProblem(Effect.UNFIT, str(error), error.hint)
 
-    def flaws_without_fence(self) -> Iterator[ServiceProblem]:
+    def problems_without_fence(self) -> Iterator[ServiceProblem]:
         for resource in map(resources.find, self._mirrored):
             if not resources.guards_itself(resource):
                 yield ServiceProblem(
@@ -118,8 +118,8 @@ class MirrorStorage(Storage):
 
     def prove_refusal(self, node: str) -> list[str]:
         resource = self.resource()
-        for flaw in resources.flaws(resource):
-            raise Unfit(flaw.text, hint=flaw.hint)
+        for problem in resources.problems(resource):
+            raise Unfit(problem.text, hint=problem.hint)
         device = f"/dev/drbd{resource.minor}"
         try:
             os.close(os.open(device, os.O_WRONLY))
@@ -162,23 +162,23 @@ class MirrorStorage(Storage):
             return findings.unsaved_note(keeper.resource.name, keeper.note_error)
         if not keeper.is_disk_known:
             return findings.unidentified(keeper.resource.name, keeper.identity_error)
-        return self._configuration_flaw
+        return self._configuration_problem
 
     def take(self, access: Access, *, is_in_use: bool) -> None:
         keeper = self._keeper
         self._read_configuration(force=True)
         if not is_in_use:  # `add` has just checked the settings of a service that it adopts
-            flaw = self._configuration_flaw or next(resources.flaws(keeper.resource), None)
-            if flaw:
-                raise Unfit(flaw.text, hint=flaw.hint)
+            problem = self._configuration_problem or next(resources.problems(keeper.resource), None)
+            if problem:
+                raise Unfit(problem.text, hint=problem.hint)
         deadline = Deadline(_PROMOTION_S)
         wait_deadline = Deadline(_PREEMPT_S)
         while True:
             access.confirm()
             current = keeper.update_mark(access.client, is_working=True)
             if not keeper.view.may_promote:
-                flaw = findings.obstacle(keeper.view)
-                raise Unfit(flaw.text, hint=flaw.hint)
+                problem = findings.obstacle(keeper.view)
+                raise Unfit(problem.text, hint=problem.hint)
             if keeper.view.replica.is_primary:
                 return
             if not wait_deadline.left_s() and rules.may_preempt(current, keeper.view.replica):
@@ -197,7 +197,7 @@ class MirrorStorage(Storage):
             view = keeper.check(access.client, is_working=True)
         except (Unfit, OSError) as error:  # DRBD itself freezes the writes if they become unsafe
             text = f"polity cannot check the mirror: {error}"
-            return Condition(flaws=(ServiceProblem(Effect.DOUBTFUL, text, _DRBD_HINT),))
+            return Condition(problems=(ServiceProblem(Effect.DOUBTFUL, text, _DRBD_HINT),))
         if keeper.frozen_s >= _STALLED_S:
             keeper.may_thaw(access.client)
         must_stop = view.current is not None and rules.must_stop(view.current, view.replica)
@@ -252,19 +252,19 @@ class MirrorStorage(Storage):
 
     def _condition(self, unfit: ServiceProblem | None) -> Condition:
         keeper = self._keeper
-        flaws = [self._configuration_flaw] if self._configuration_flaw else []
-        if not flaws:
-            flaws += resources.errors_elsewhere(keeper.resource)
+        problems = [self._configuration_problem] if self._configuration_problem else []
+        if not problems:
+            problems += resources.errors_elsewhere(keeper.resource)
         if keeper.is_stuck:
-            flaws.append(findings.stuck_resync(keeper.resource.name))
+            problems.append(findings.stuck_resync(keeper.resource.name))
         if keeper.repair_error:
-            flaws.append(ServiceProblem(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
+            problems.append(ServiceProblem(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
         if keeper.note_error:
-            flaws.append(findings.unsaved_note(keeper.resource.name, keeper.note_error))
+            problems.append(findings.unsaved_note(keeper.resource.name, keeper.note_error))
         if keeper.identity_error:
-            flaws.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
+            problems.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
         return Condition(
-            flaws=tuple(flaws),
+            problems=tuple(problems),
             fields=findings.fields_of(
                 keeper.view, is_stalled=keeper.is_stuck or keeper.frozen_s >= _STALLED_S
             ),
