@@ -40,7 +40,7 @@ LOCK_LOST = "its work lock is lost: "
 # Why a supervisor stopped a healthy service.
 SHUTDOWN = "stopped for a shutdown or reboot"
 QUORUM_SHUTDOWN = f"{SHUTDOWN} of too many voters"
-BY_PERSON = "stopped by `systemctl stop`"
+BY_OPERATOR = "stopped by `systemctl stop`"
 CHANGED = "stopped for a changed line of `polity service add`"
 REMOVED = "ended by `polity service remove`"
 
@@ -220,7 +220,7 @@ RESERVED_PREFIXES = (
     "the command ended with ",
     "stopped by SIG",
     "the lease of ",
-    BY_PERSON,
+    BY_OPERATOR,
     CHANGED,
     CLOSED,
     DETACHED,
@@ -244,7 +244,7 @@ RESERVED_PREFIXES = (
 
 def ending_of(reason: str) -> Ending:
     """Parse a reason from the log. No other code may use that text to decide whether a run failed."""
-    if reason.startswith((SHUTDOWN, BY_PERSON, CHANGED, REMOVED)):
+    if reason.startswith((SHUTDOWN, BY_OPERATOR, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():
         found = re.fullmatch(pattern, reason)

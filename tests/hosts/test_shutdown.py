@@ -101,7 +101,7 @@ def test_a_standby_takes_over_only_after_its_shutdown_is_cancelled(site):
     db2.do("systemd-run -p After=polity-service@store.service -p ExecStop='sleep 600' sleep infinity")
     begin_shutdown(db2)
     db1.do("systemctl stop store")
-    wait_for_log(db1, reasons.BY_PERSON)
+    wait_for_log(db1, reasons.BY_OPERATOR)
     assert "the node is shutting down" in db1.run("polity status").stdout
     assert "db2" not in db1.do("polity log store")
     db2.do("systemctl cancel")

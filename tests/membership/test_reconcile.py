@@ -83,15 +83,15 @@ def test_a_new_node_waits_while_the_electorate_is_full() -> None:
 
 
 def test_an_absence_starts_when_it_is_first_seen_and_ends_with_the_return() -> None:
-    upkeep = ReconcileSettings(leave_grace_s=100.0)
+    inspector = ReconcileSettings(leave_grace_s=100.0)
     left, back = Node("n3", "left", True), Node("n3", "alive", True)
     seen = Absences().updated([left], 1000.0)
-    assert over(seen, upkeep, 1099.0) == NOBODY
+    assert over(seen, inspector, 1099.0) == NOBODY
     assert seen.updated([left], 1050.0) == seen
-    assert over(seen, upkeep, 1100.0) == {"n3"}
+    assert over(seen, inspector, 1100.0) == {"n3"}
     again = seen.updated([back], 1060.0).updated([left], 1070.0)
-    assert over(again, upkeep, 1169.0) == NOBODY
-    assert over(again, upkeep, 1170.0) == {"n3"}
+    assert over(again, inspector, 1169.0) == NOBODY
+    assert over(again, inspector, 1170.0) == {"n3"}
 
 
 def test_setting_the_clock_back_restarts_the_grace_period() -> None:

@@ -55,11 +55,11 @@ _N0_HAS_REGISTERED = Pause("n0", 3.0, "after --register-ignore", lasts_s=0.5, wa
 
 @bug(_finds("D2", MOVE, Pause("n1", 3.0, "before --read-keys"), _N0_HAS_REGISTERED, span_s=13.0))
 def the_keys_are_read_after_the_confirmation(patch):
-    def confirmed_rivals(disk, key, access):
+    def confirmed_competitors(disk, key, access):
         access.confirm()
         return disk.keys() - {key.number}
 
-    patch.setattr(reservations, "confirmed_rivals", confirmed_rivals)
+    patch.setattr(reservations, "confirmed_competitors", confirmed_competitors)
 
 
 @bug(_finds("D2", MOVE, Pause("n1", 3.0, "before --preempt"), _N0_HAS_REGISTERED, span_s=13.0))

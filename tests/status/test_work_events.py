@@ -24,7 +24,7 @@ def log(*terms, is_leased=True):
     return entries[::-1]
 
 
-STOPPED = log((10, "n1"), (100, None, reasons.BY_PERSON))
+STOPPED = log((10, "n1"), (100, None, reasons.BY_OPERATOR))
 RECALLED = log((10, "n1"), (100, None), (500, "n2"))
 MOVED = log((10, "n1"), (100, "n2"))
 CASES = {
@@ -44,7 +44,7 @@ CASES = {
         [BlockedPeriod("n1", 100, 200)],
     ),
     "a short term long after another": (
-        log((10, "n1"), (100, None, reasons.BY_PERSON), (500, "n1"), (502, None, reasons.BY_PERSON)),
+        log((10, "n1"), (100, None, reasons.BY_OPERATOR), (500, "n1"), (502, None, reasons.BY_OPERATOR)),
         log((10, "n1"), (100, None), (500, "n1"), (502, None)),
         [],
     ),

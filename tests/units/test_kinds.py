@@ -13,7 +13,7 @@ from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.containers import Container
 from polity_cli.units.members.members import Members
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from tests.setup.paper_node import paper_node
 
 SERVICE = ManagedService.of("web")
@@ -61,8 +61,8 @@ def test_a_service_can_be_dropped_although_it_is_part_of_the_mount(tmp_path):
 def test_only_a_named_service_is_lost_without_a_process():
     members = Members(SERVICE, Definition("web", (WEB,)))
     state = defaultdict(str, ActiveState="active", SubState="exited", Type="forking")
-    assert members.sight(WEB, state) == ResourceObservation(lost="web.service has no process left")
-    assert members.sight("follower.service", state) == ResourceObservation()
+    assert members.observe(WEB, state) == ResourceObservation(lost="web.service has no process left")
+    assert members.observe("follower.service", state) == ResourceObservation()
 
 
 def test_a_container_is_remembered_for_one_term(tmp_path, monkeypatch):
@@ -77,11 +77,11 @@ def test_a_container_is_remembered_for_one_term(tmp_path, monkeypatch):
         }
         members = Members(SERVICE, Definition("web", (WEB,)))
         state = members.look()[WEB]
-        assert members.sight(WEB, state) == ResourceObservation()
-        assert members.sight(WEB, state).doubt
-        assert members.sight(WEB, state).lost
+        assert members.observe(WEB, state) == ResourceObservation()
+        assert members.observe(WEB, state).doubt
+        assert members.observe(WEB, state).lost
         members.begin_term()
-        assert members.sight(WEB, state) == ResourceObservation(), (
+        assert members.observe(WEB, state) == ResourceObservation(), (
             "one that was never seen to run has done its job"
         )
 

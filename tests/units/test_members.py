@@ -17,7 +17,7 @@ from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.containers import Container, ContainerState, ContainerWatch
 from polity_cli.units.members.mounts import is_of_the_system
 from polity_cli.units.members.restarts import Restarts
-from polity_cli.units.members.stop_commands import debt_of
+from polity_cli.units.members.stop_commands import pending_commands_of
 
 
 def command(line, ending="(null) ; status=0/0", ignores="no"):
@@ -58,7 +58,10 @@ def test_an_address_that_no_service_can_have_is_refused(text):
 )
 def test_the_word_of_the_engine_settles_only_the_stop_of_its_container(stop, counts):
     commands = {"ExecStart": command("docker start web"), "ExecStop": command(stop, "exited ; status=1")}
-    assert bool(debt_of(defaultdict(str, Type="oneshot", RemainAfterExit="yes", **commands))) is counts
+    assert (
+        bool(pending_commands_of(defaultdict(str, Type="oneshot", RemainAfterExit="yes", **commands)))
+        is counts
+    )
 
 
 def test_the_mounts_of_the_system():
@@ -101,8 +104,8 @@ def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, mus
         "ActiveExitTimestampMonotonic": "5",
         "ExecMainExitTimestampMonotonic": "4" if has_crashed else "6",
     }
-    debt = debt_of(state)
-    assert (debt and debt.must_succeed) == must_succeed
+    pending = pending_commands_of(state)
+    assert (pending and pending.must_succeed) == must_succeed
 
 
 @pytest.mark.parametrize(
@@ -122,7 +125,7 @@ def test_a_crash_during_the_stop_excuses_only_what_needs_the_daemon(kind, key, c
     state = defaultdict(str, Type=kind, RemainAfterExit="yes", Result="exit-code")
     state |= {"ExecMainCode": str(code), "ExecMainStatus": str(status)}
     state[key] = command("ask", "exited ; status=2")
-    assert debt_of(state).must_succeed is must_succeed
+    assert pending_commands_of(state).must_succeed is must_succeed
 
 
 @pytest.mark.parametrize(
@@ -143,8 +146,10 @@ def test_a_container_that_is_stuck_in_its_end_counts_by_its_process(monkeypatch,
 @pytest.mark.parametrize(("kind", "must_succeed"), [("simple", False), ("oneshot", True)])
 def test_a_kill_excuses_only_the_stop_command_of_a_daemon(kind, must_succeed):
     state = defaultdict(str, Type=kind, RemainAfterExit="yes", ExecStop=command("ask", "exited ; status=7"))
-    assert debt_of(state, was_killed=True).must_succeed is must_succeed
-    assert debt_of(state | {"ExecMainCode": "2", "ExecMainStatus": "9"}).must_succeed is must_succeed
+    assert pending_commands_of(state, was_killed=True).must_succeed is must_succeed
+    assert (
+        pending_commands_of(state | {"ExecMainCode": "2", "ExecMainStatus": "9"}).must_succeed is must_succeed
+    )
 
 
 @pytest.mark.parametrize(
@@ -163,7 +168,7 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
     monkeypatch.setattr("polity_cli.system.systemd.run", lambda *_: "exited")
     monkeypatch.setattr("polity_cli.system.systemd.show", lambda *_: [state])
     state = defaultdict(str, ActiveState="active", SubState="exited", ExecStart=command(line))
-    assert ContainerWatch().sight(state) is (ContainerState.ENDED if is_watched else ContainerState.NONE)
+    assert ContainerWatch().observe(state) is (ContainerState.ENDED if is_watched else ContainerState.NONE)
 
 
 def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):

@@ -18,9 +18,9 @@ from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.members import UNCHECKED, Members
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stacks import LABEL
-from polity_cli.units.members.stop_commands import debt_of
+from polity_cli.units.members.stop_commands import pending_commands_of
 from polity_cli.wire.managed_services import Effect
 
 SHOP = "shop.service"
@@ -221,34 +221,34 @@ def test_the_containers_of_others_are_no_strays(docker, members):
 def test_a_job_may_end_and_a_server_may_not(docker, members, ending, is_crash):
     docker.put("web")
     docker.put("other", "exited", **ending)
-    assert bool(members.sight(SHOP, unit()).lost) is is_crash
+    assert bool(members.observe(SHOP, unit()).lost) is is_crash
 
 
 def test_a_clean_exit_is_a_crash_after_a_signal_or_of_the_last_container(docker, members):
     docker.put("web", "exited")
-    assert members.sight(SHOP, unit()).lost == "no container of shop.service runs"
+    assert members.observe(SHOP, unit()).lost == "no container of shop.service runs"
     docker.put("web")
     docker.put("worker", "exited")
     docker.signalled = "worker"
-    assert "worker of shop.service has ended" in members.sight(SHOP, unit()).lost
+    assert "worker of shop.service has ended" in members.observe(SHOP, unit()).lost
 
 
 def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatch):
     monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 600)
     docker.put("web")
-    assert members.sight(SHOP, unit(Type="simple")) == ResourceObservation()
+    assert members.observe(SHOP, unit(Type="simple")) == ResourceObservation()
     docker.containers.clear()
     docker.leave_trace()
-    assert members.sight(SHOP, unit()).doubt
+    assert members.observe(SHOP, unit()).doubt
     monkeypatch.setattr(stack_watch, "monotonic", lambda: monotonic() + 601)
-    assert "was removed" in members.sight(SHOP, unit()).lost
+    assert "was removed" in members.observe(SHOP, unit()).lost
 
 
 def test_a_stack_is_not_up_before_its_containers_are(docker, members):
-    assert "cannot find any container" in members.sight(SHOP, unit()).doubt
+    assert "cannot find any container" in members.observe(SHOP, unit()).doubt
     docker.put("migrate")
     docker.put("web", "created", year=1)
-    assert "is created" in members.sight(SHOP, unit()).doubt
+    assert "is created" in members.observe(SHOP, unit()).doubt
 
 
 def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
@@ -270,7 +270,7 @@ def test_add_finds_a_restart_policy_before_any_container_has_it(docker):
 
 @pytest.mark.parametrize(("stop", "counts"), [("down -t 5", False), ("-p blog down", True)])
 def test_the_engine_settles_only_the_stop_of_this_stack(stop, counts):
-    assert bool(debt_of(unit(ExecStop=command(f"docker compose {stop}", 1)))) is counts
+    assert bool(pending_commands_of(unit(ExecStop=command(f"docker compose {stop}", 1)))) is counts
 
 
 def test_a_standby_asks_the_engine_only_after_a_change(docker, members):

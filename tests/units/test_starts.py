@@ -7,7 +7,7 @@ import pytest
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import starts
 from polity_cli.units.members.goals import MemberFacts, ResourceGoal, Start, StopFacts
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
 
 

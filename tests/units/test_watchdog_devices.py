@@ -8,7 +8,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
 from polity_cli.units import watchdog_owner
 from polity_cli.units.fences import softdog, watchdog, watchdog_devices
-from polity_cli.units.setup import fence_trial
+from polity_cli.units.setup import fence_check
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def test_a_trial_that_resets_nothing_leaves_the_device_disarmed():
     device = SimpleNamespace(
         timeout_s=0.01, feed=lambda: calls.append("fed"), disarm=lambda: calls.append("off")
     )
-    fence_trial.starve(device, Stop())
+    fence_check.starve(device, Stop())
     assert calls == ["fed", "off"]
 
 

@@ -43,11 +43,11 @@ from polity_cli.units.setup import (
     admission,
     disk_fence,
     failed_adoption,
-    health_trial,
+    health_precheck,
     install,
     mirrors,
     renaming,
-    rivals,
+    role_conflicts,
     rollback,
     uninstall,
 )
@@ -171,8 +171,8 @@ def _carry_out(
         plan = plan_for(
             service, command.command, states, lambda: Adoption(job).obstacle(session) if session else ""
         )
-        if session is not None and not dry_run and health_trial.is_due(service, command, plan):
-            for warning in health_trial.run(session, service, job, definition, plan):
+        if session is not None and not dry_run and health_precheck.is_due(service, command, plan):
+            for warning in health_precheck.run(session, service, job, definition, plan):
                 terminal.say(f"warning: {warning}")
         if session is not None and not dry_run:  # one may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
@@ -192,15 +192,15 @@ def _carry_out(
         if plan.running or plan.cause:
             for effect in _effects(plan, service, definition, "polity will"):
                 terminal.say(effect)
-        known = rivals.members_so_far(service)
+        known = role_conflicts.members_so_far(service)
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
         change = _install(service, command, definition, changes, plan)
     outcome, text = _await_result(watcher, service, change)
-    if outcome is not AddOutcome.STANDING_BY and rivals.has_new_exclusive(definition, known):
+    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_exclusive(definition, known):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
-            rivals.check_no_race(invocation.connect(), definition, known, invocation.deadline)
+            role_conflicts.check_no_race(invocation.connect(), definition, known, invocation.deadline)
     if plan.way is ApplyMethod.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)

@@ -12,7 +12,7 @@ from polity_cli.cli.common.options import Command, Location, Options, with_locat
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
 from polity_cli.units.guards import inspection
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.setup import disk_fence, fence_trial
+from polity_cli.units.setup import disk_fence, fence_check
 from polity_cli.wire.fence import Fence
 
 
@@ -72,14 +72,14 @@ def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
             hint="if it is safe to reset this machine now, add --yes",
         )
     invocation.restart_clock()
-    fence_trial.check_node_is_idle(invocation.connect(), invocation.deadline)
-    device = fence_trial.open_device()
+    fence_check.check_node_is_idle(invocation.connect(), invocation.deadline)
+    device = fence_check.open_device()
     terminal.say(f"{device.candidate} should reset this machine in {device.timeout_s} s")
-    fence_trial.starve(device, invocation.interruption)
+    fence_check.starve(device, invocation.interruption)
     if invocation.interruption.is_set():
         raise ElectionAborted("interrupted; the watchdog is disarmed", may_take_effect=False)
     raise Unfit(
-        f"{device.candidate} did not reset the machine within {fence_trial.limit_s(device)} s",
+        f"{device.candidate} did not reset the machine within {fence_check.limit_s(device)} s",
         hint="this device cannot be used for fencing. Set watchdog_device in polity.toml to another device, "
         "or add the service with --fence manual",
     )

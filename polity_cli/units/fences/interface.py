@@ -57,10 +57,10 @@ class Fencing:
         """Return the bounds of the work lock, which must outlast the work of a silent node."""
         return role
 
-    def arm(self, cover: FenceTiming) -> None:
+    def arm(self, timing: FenceTiming) -> None:
         """Put the fence in force, before any member starts. Raises Unfit, OSError."""
 
-    def extend(self, cover: FenceTiming) -> None:
+    def extend(self, timing: FenceTiming) -> None:
         """Move the fence's deadline after a confirmation of the lock. Raises Unfit, OSError."""
 
     def disarm(self) -> None:

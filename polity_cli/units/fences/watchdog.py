@@ -104,14 +104,14 @@ class WatchdogFence(Fencing):
     def lock_bounds(self, role: Bounds, timeout_s: int) -> Bounds:
         return fenced_bounds(role, timeout_s) if timeout_s else role
 
-    def arm(self, cover: FenceTiming) -> None:
-        if cover.timeout_s:
-            logger.debug("arming the watchdog device with a timeout of %d s", cover.timeout_s)
-            self._watchdog.arm(_claim_for(cover))
+    def arm(self, timing: FenceTiming) -> None:
+        if timing.timeout_s:
+            logger.debug("arming the watchdog device with a timeout of %d s", timing.timeout_s)
+            self._watchdog.arm(_claim_for(timing))
 
-    def extend(self, cover: FenceTiming) -> None:
-        if cover.timeout_s:
-            self._watchdog.extend(_claim_for(cover))
+    def extend(self, timing: FenceTiming) -> None:
+        if timing.timeout_s:
+            self._watchdog.extend(_claim_for(timing))
 
     def disarm(self) -> None:
         self._watchdog.disarm()
@@ -137,8 +137,8 @@ def fed_for_s(lock: Bounds, timeout_s: int) -> float:
     return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s
 
 
-def _claim_for(cover: FenceTiming) -> Claim:
-    return Claim(cover.confirmed_s + fed_for_s(cover.bounds, cover.timeout_s), cover.timeout_s)
+def _claim_for(timing: FenceTiming) -> Claim:
+    return Claim(timing.confirmed_s + fed_for_s(timing.bounds, timing.timeout_s), timing.timeout_s)
 
 
 class _OwnerAnswer(NamedTuple):

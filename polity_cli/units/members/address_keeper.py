@@ -62,7 +62,7 @@ class AddressKeeper:
         self._changing = threading.Lock()
         self._were_all_set = False
         """Since their last removal."""
-        self._trouble: _AddressFailure | None = None
+        self._failure: _AddressFailure | None = None
         self._interface_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
         self._announcer = Announcer()
@@ -77,7 +77,7 @@ class AddressKeeper:
     @property
     def is_set(self) -> bool:
         """Whether all addresses were on their cards at the latest renewal."""
-        return not self._addresses or (self._were_all_set and self._trouble is None)
+        return not self._addresses or (self._were_all_set and self._failure is None)
 
     def keep(self, lifetime_s: float, *, may_add: bool) -> None:
         """Have the addresses last this long from now, also if that is shorter than before.
@@ -87,10 +87,10 @@ class AddressKeeper:
         if not self._addresses:
             return
         self._order = _AddressOrder(boottime_s() + lifetime_s, may_add)
-        trouble = self._trouble
+        failure = self._failure
         self._wake()
-        if trouble is not None and boottime_s() >= trouble.counts_at_s:
-            raise trouble.error.with_traceback(None)
+        if failure is not None and boottime_s() >= failure.counts_at_s:
+            raise failure.error.with_traceback(None)
 
     def drop(self) -> None:
         """Have the thread remove the addresses."""
@@ -169,7 +169,7 @@ class AddressKeeper:
     def _remove(self) -> None:
         self._must_remove = False
         remove_all(self._addresses)
-        self._trouble = None
+        self._failure = None
         self._were_all_set = False
 
     def _obey(self) -> float:
@@ -190,8 +190,8 @@ class AddressKeeper:
             first_end_s = min(first_end_s, boottime_s() + lifetime_s)
             if not order.may_add:
                 _renew(network_interfaces, address, lifetime_s)
-            elif trouble := self._set(network_interfaces, address, lifetime_s):
-                troubles.append(trouble)
+            elif failure := self._set(network_interfaces, address, lifetime_s):
+                troubles.append(failure)
         if order.may_add:
             self._note(troubles)
         self._obeyed = order
@@ -225,20 +225,20 @@ class AddressKeeper:
         return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
 
     def _note(self, troubles: list[_AddressFailure]) -> None:
-        earlier = self._trouble
+        earlier = self._failure
         if not troubles:
-            self._trouble = None
+            self._failure = None
             self._were_all_set = True
             if earlier is not None:
                 logger.info("the network is back, and all virtual IPs are assigned")
             return
-        worst = min(troubles, key=lambda trouble: trouble.counts_at_s)
+        worst = min(troubles, key=lambda failure: failure.counts_at_s)
         if earlier is None:
             logger.warning("%s", worst.error)
             logger.debug("waiting %.0f s for the network", max(0, worst.counts_at_s - boottime_s()))
-            self._trouble = worst
+            self._failure = worst
         else:
-            self._trouble = _AddressFailure(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
+            self._failure = _AddressFailure(worst.error, min(worst.counts_at_s, earlier.counts_at_s))
 
 
 def _renew(network_interfaces: NetworkInterfaces, address: Address, lifetime_s: int) -> None:

@@ -125,7 +125,7 @@ class ContainerWatch:
         self._tasks: set[Container] = set()
         """Those that their unit has run to their end."""
 
-    def sight(self, state: State) -> ContainerState:
+    def observe(self, state: State) -> ContainerState:
         """Return what has become of the container of this unit."""
         container = Container.of(state)
         has_left_it = is_up(state) and state["SubState"] == SubState.EXITED

@@ -11,7 +11,7 @@ from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot
 class ResourceGoal(Enum):
     LEAVE = auto()
     """Change nothing."""
-    PATROL = auto()
+    MONITOR = auto()
     """No member should be here. Clear the traces of a stop, and look for strays."""
     RUN = auto()
     """Give the permit, and look at the units."""
@@ -47,7 +47,7 @@ class ResourceRequest(NamedTuple):
     looks_again: bool = False
 
     # For STOP
-    is_sick: bool = False
+    is_unhealthy: bool = False
     hurries: bool = False
     kills: bool = False
     default_timeout_s: float = inf
@@ -72,7 +72,7 @@ class MemberFacts(NamedTuple):
     """By `time.monotonic`, which is systemd's clock."""
     snapshot: UnitSnapshot | None
     """The latest under RUN. Under STOP, how the term has left the units."""
-    patrol: StandbySnapshot | None
+    standby_snapshot: StandbySnapshot | None
     """The latest under PATROL."""
     stop: StopFacts
     is_current: bool

@@ -43,7 +43,7 @@ class _MemberFinding(NamedTuple):
 
     refresh: Stop | None = None
     snapshot: UnitSnapshot | None = None
-    patrol: StandbySnapshot | None = None
+    standby_snapshot: StandbySnapshot | None = None
     cleared: str = ""
 
 
@@ -70,7 +70,7 @@ class Group:
     """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
 
     def __init__(self, service: ManagedService, definition: Definition, wake: Callable[..., object]) -> None:
-        self.on_patrol: Callable[[], object] = lambda: None
+        self.on_standby_snapshot: Callable[[], object] = lambda: None
         """Is called after each search for strays, in the thread that makes it."""
         self._service = service
         self._members = Members(service, definition)
@@ -80,7 +80,7 @@ class Group:
         self._snapshots = SnapshotReader(self._members, self._watcher)
         self._restarts = Restarts(f"{service.runtime_folder}/restarts")
         self._wake = wake
-        self._shift = _ResourceGoalPeriod(ResourceRequest())
+        self._period = _ResourceGoalPeriod(ResourceRequest())
         self._starting = threading.Lock()
         """A start must not follow the last snapshot of a stop."""
         self._thread: Future[None] = run_in_thread("polity units", self._serve)
@@ -88,7 +88,7 @@ class Group:
 
     @property
     def removal(self) -> Removal | None:
-        return self._shift.removal
+        return self._period.removal
 
     @property
     def mounted_s(self) -> float:
@@ -98,50 +98,50 @@ class Group:
         """Return the latest findings. Raises what has ended the thread."""
         if self._thread.done():
             self._thread.result()
-        shift = self._shift
-        stop = _facts_of(shift.removal)  # first, so that the end of a stop never comes without its snapshot
-        finding = shift.finding
+        period = self._period
+        stop = _facts_of(period.removal)  # first, so that the end of a stop never comes without its snapshot
+        finding = period.finding
         now_s = monotonic()
         return MemberFacts(
-            goal=shift.request.goal,
+            goal=period.request.goal,
             now_s=now_s,
             snapshot=finding.snapshot,
-            patrol=finding.patrol,
+            standby_snapshot=finding.standby_snapshot,
             stop=stop,
-            is_current=finding.snapshot is not None and finding.refresh is shift.refresh,
-            is_silent=now_s > shift.asked_s + _SILENT_S,
+            is_current=finding.snapshot is not None and finding.refresh is period.refresh,
+            is_silent=now_s > period.asked_s + _SILENT_S,
             are_addresses_set=self.addresses.is_set,
             cleared=finding.cleared,
-            refusals=shift.refusals,
+            refusals=period.refusals,
             restarts=self._restarts.counts(),
         )
 
     def apply(self, request: ResourceRequest, environment: Mapping[str, str]) -> None:
         """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
-        if request.goal is not self._shift.request.goal:
-            self._begin_shift(request)
-        shift = self._shift
-        if request.goal is ResourceGoal.RUN and request.blocks_starts != shift.blocks_starts:
+        if request.goal is not self._period.request.goal:
+            self._begin_period(request)
+        period = self._period
+        if request.goal is ResourceGoal.RUN and request.blocks_starts != period.blocks_starts:
             self._set_permit(environment, blocks_starts=request.blocks_starts)
-        has_new_remains = request.remains not in ("", shift.request.remains)
+        has_new_remains = request.remains not in ("", period.request.remains)
         if request.turns is not None:
-            shift.request = request
-            self._set_turns(shift, request.turns)
+            period.request = request
+            self._set_turns(period, request.turns)
         if request.crashed:
             self._restarts.add(request.crashed)
-        shift.starts.extend(request.starts)
+        period.starts.extend(request.starts)
         if request.starts or request.looks_again or has_new_remains:
             self.look_again()
-        if shift.removal is not None and request.kills:
-            shift.removal.kill()
-        elif shift.removal is not None and request.hurries:
-            shift.removal.hurry()
+        if period.removal is not None and request.kills:
+            period.removal.kill()
+        elif period.removal is not None and request.hurries:
+            period.removal.hurry()
 
     def look_again(self) -> None:
         """Let no snapshot count as current that has begun before this call."""
-        shift = self._shift
-        earlier = shift.refresh
-        shift.refresh = Stop(shift.over)
+        period = self._period
+        earlier = period.refresh
+        period.refresh = Stop(period.over)
         earlier.set()
 
     def tidy_up(self) -> None:
@@ -165,38 +165,38 @@ class Group:
             else:
                 os.unlink(self._service.stopped_file)
 
-    def _begin_shift(self, request: ResourceRequest) -> None:
+    def _begin_period(self, request: ResourceRequest) -> None:
         if request.goal is ResourceGoal.RUN:
             self._prepare_term()
-        earlier = self._shift
-        self._shift = _ResourceGoalPeriod(request)
+        earlier = self._period
+        self._period = _ResourceGoalPeriod(request)
         earlier.over.set()
         if earlier.removal is not None:
             earlier.removal.close()
-        if request.goal in (ResourceGoal.PATROL, ResourceGoal.LET_GO):
+        if request.goal in (ResourceGoal.MONITOR, ResourceGoal.LET_GO):
             _unlink(self._service.members_file)
         if request.goal is ResourceGoal.LET_GO:
             self.addresses.leave()
         if request.goal is ResourceGoal.STOP:
-            self._begin_stop(self._shift, earlier.request.since_s)
+            self._begin_stop(self._period, earlier.request.since_s)
 
-    def _begin_stop(self, shift: _ResourceGoalPeriod, since_s: float) -> None:
+    def _begin_stop(self, period: _ResourceGoalPeriod, since_s: float) -> None:
         def note_last_states(states: Mapping[str, systemd.State]) -> None:
-            shift.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
+            period.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
             self._wake()
 
         ends_term = os.path.exists(self._service.permit)
         _unlink(self._service.permit)
         _unlink(self._service.unblock_file)
-        shift.removal = Removal(
+        period.removal = Removal(
             self._members,
             self._wait_for_starts,
-            is_sick=shift.request.is_sick,
-            default_timeout_s=shift.request.default_timeout_s,
-            failed_units=shift.request.failed_units,
+            is_unhealthy=period.request.is_unhealthy,
+            default_timeout_s=period.request.default_timeout_s,
+            failed_units=period.request.failed_units,
             on_first_states=note_last_states if ends_term else None,
         )
-        shift.removal.gone.add_done_callback(self._wake)
+        period.removal.gone.add_done_callback(self._wake)
 
     def _prepare_term(self) -> None:
         members = self._members
@@ -210,28 +210,28 @@ class Group:
     def _set_permit(self, environment: Mapping[str, str], *, blocks_starts: bool) -> None:
         """Allow the units to start, or only the layers of the disk. Raises OSError."""
         definition = self._members.definition
-        shift = self._shift
+        period = self._period
         if blocks_starts and not definition.disk_layers:  # the permit is the first service's only condition
             _unlink(self._service.permit)
         else:
             files.replace(self._service.permit, _environment_file(environment), 0o644)
-        shift.blocks_starts = blocks_starts
+        period.blocks_starts = blocks_starts
         if blocks_starts:
             for unit in definition.servers:
                 self._members.set_turn(unit, may_start=False)
-            shift.turns = None
+            period.turns = None
             self.look_again()  # a service may have started since the latest snapshot
 
-    def _set_turns(self, shift: _ResourceGoalPeriod, turns: frozenset[str]) -> None:
-        if shift.blocks_starts:
+    def _set_turns(self, period: _ResourceGoalPeriod, turns: frozenset[str]) -> None:
+        if period.blocks_starts:
             turns = turns.difference(self._members.definition.servers)
-        if turns == shift.turns:
+        if turns == period.turns:
             return
-        shift.turns = None
+        period.turns = None
         with suppress(OSError):  # the next step tries again, and a start without its turn fails
             for unit in self._members.definition.units:
                 self._members.set_turn(unit, may_start=unit in turns)
-            shift.turns = turns
+            period.turns = turns
 
     def _wait_for_starts(self) -> None:
         with self._starting:
@@ -241,23 +241,23 @@ class Group:
 
     def _serve(self) -> None:
         while True:
-            shift = self._shift
-            if shift.request.goal is ResourceGoal.RUN:
+            period = self._period
+            if period.request.goal is ResourceGoal.RUN:
                 self._snapshots = SnapshotReader(self._members, self._watcher)
-                self._keep_looking(shift, partial(self._look_at_work, shift))
-            elif shift.request.goal is ResourceGoal.PATROL:
+                self._keep_looking(period, partial(self._look_at_work, period))
+            elif period.request.goal is ResourceGoal.MONITOR:
                 self._members.reset_failed()
-                self._keep_looking(shift, partial(self._patrol, shift))
+                self._keep_looking(period, partial(self._monitor, period))
             else:
-                shift.over.wait()
+                period.over.wait()
 
-    def _keep_looking(self, shift: _ResourceGoalPeriod, read: Callable[[], _MemberFinding]) -> None:
-        while not shift.over.is_set():
-            refresh = shift.refresh
-            shift.asked_s = min(shift.asked_s, monotonic())
-            while shift.starts:
-                self._start(shift, shift.starts.popleft())
-            if refresh is not shift.finding.refresh:
+    def _keep_looking(self, period: _ResourceGoalPeriod, read: Callable[[], _MemberFinding]) -> None:
+        while not period.over.is_set():
+            refresh = period.refresh
+            period.asked_s = min(period.asked_s, monotonic())
+            while period.starts:
+                self._start(period, period.starts.popleft())
+            if refresh is not period.finding.refresh:
                 self._watcher.wake()
             try:
                 finding = read()._replace(refresh=refresh)
@@ -266,45 +266,45 @@ class Group:
                     "%s: cannot read the state of the units: %s", self._members.definition.role, error
                 )
             else:
-                shift.asked_s = inf
-                if finding != shift.finding:
-                    shift.finding = finding
+                period.asked_s = inf
+                if finding != period.finding:
+                    period.finding = finding
                     self._wake()
             self._watcher.wait(refresh)
 
-    def _start(self, shift: _ResourceGoalPeriod, start: Start) -> None:
+    def _start(self, period: _ResourceGoalPeriod, start: Start) -> None:
         logger.debug("%s: asking systemd for a %s", start.unit, start.args[0])
-        if shift.refusals.pop(start.unit, None):
-            shift.over.wait(_REFUSED_S)
+        if period.refusals.pop(start.unit, None):
+            period.over.wait(_REFUSED_S)
         try:
             self._members.prepare_start(start.unit)
             args = self._members.start_args(start.unit, start.args)
             with self._starting:
-                if not shift.over.is_set():
+                if not period.over.is_set():
                     systemd.systemctl(*args, "--no-block", "--", start.unit)
         except (Unfit, OSError) as error:
             logger.warning("%s cannot be started: %s", start.unit, error)
-            shift.refusals[start.unit] = str(error)
+            period.refusals[start.unit] = str(error)
 
-    def _look_at_work(self, shift: _ResourceGoalPeriod) -> _MemberFinding:
-        snapshot = self._snapshots.look(shift.request.since_s)
-        unit = shift.request.remains
+    def _look_at_work(self, period: _ResourceGoalPeriod) -> _MemberFinding:
+        snapshot = self._snapshots.look(period.request.since_s)
+        unit = period.request.remains
         if unit and snapshot.has_crashed(unit) and self._members.end_remains(unit, snapshot.states[unit]):
             return _MemberFinding(snapshot=snapshot, cleared=unit)
         return _MemberFinding(snapshot=snapshot)
 
-    def _patrol(self, shift: _ResourceGoalPeriod) -> _MemberFinding:
-        patrol = StandbySnapshot()
+    def _monitor(self, period: _ResourceGoalPeriod) -> _MemberFinding:
+        standby_snapshot = StandbySnapshot()
         with suppress(Unfit, OSError):
             states = self._watcher.look()
-            patrol = StandbySnapshot(
-                self._find_stray(states, shift.over), tried_s(self._members.definition, states)
+            standby_snapshot = StandbySnapshot(
+                self._find_stray(states, period.over), tried_s(self._members.definition, states)
             )
-        is_new = shift.finding.patrol is None or not shift.finding.patrol.stray
-        if patrol.stray and is_new and not shift.over.is_set():
-            self._note_stray(patrol.stray)
-        self.on_patrol()
-        return _MemberFinding(patrol=patrol)
+        is_new = period.finding.standby_snapshot is None or not period.finding.standby_snapshot.stray
+        if standby_snapshot.stray and is_new and not period.over.is_set():
+            self._note_stray(standby_snapshot.stray)
+        self.on_standby_snapshot()
+        return _MemberFinding(standby_snapshot=standby_snapshot)
 
     def _find_stray(self, states: Mapping[str, systemd.State], over: Stop) -> str:
         for name, state in states.items():

@@ -107,8 +107,8 @@ def kill(state: State) -> set[int]:
     """Kill the processes in a service's sessions, but no stop command. Returns the killed."""
     with suppress(OSError):  # the stop tries again, and meanwhile counts the service as present
         # su clears the environment of its command, so only the leader shows that it is a stop command.
-        doomed = [session for session in _sessions_of(state) if not cgroup.is_stop_command(session.leader)]
-        return cgroup.kill(session.control_group for session in doomed)
+        to_kill = [session for session in _sessions_of(state) if not cgroup.is_stop_command(session.leader)]
+        return cgroup.kill(session.control_group for session in to_kill)
     return set()
 
 

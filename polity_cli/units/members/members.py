@@ -23,7 +23,7 @@ from polity_cli.units.members.kinds.interface import MemberKind, related
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 
 UNCHECKED = "cannot check"
 """The first words about a member that counts as present only because nothing answers."""
@@ -110,9 +110,9 @@ class Members:
         self._mounts = {}
         self._kinds = {}
 
-    def sight(self, name: str, state: State) -> ResourceObservation:
+    def observe(self, name: str, state: State) -> ResourceObservation:
         """Return what systemd's state does not tell of a unit, and note what its stop must check."""
-        return self.kind(name, state).sight(self, state)
+        return self.kind(name, state).observe(self, state)
 
     def prepare_start(self, name: str) -> None:
         """Note what the stop of a unit must check, before its start. Raises Unfit, OSError."""

@@ -42,10 +42,10 @@ class Removal:
     """One stop of all members, which begins at once. The permit must be gone, or a member could start again.
 
     `left` says what is still here, and the future `gone` becomes True when nothing is.
-    `wait_for_starts` returns once no other thread can ask for a start. For `is_sick`, see `debt_of`.
-    `default_timeout_s` is the stop timeout for each service that has none of its own. For `failed_units`
-    it is `FAILED_STOP_S` instead.
-    `on_first_states` gets the states before any of them is this stop's doing.
+    `wait_for_starts` returns once no other thread can ask for a start. For `is_unhealthy`, see
+    `pending_commands_of`. `default_timeout_s` is the stop timeout for each service that has none of its own.
+    For `failed_units` it is `FAILED_STOP_S` instead. `on_first_states` gets the states before any of them is
+    this stop's doing.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Removal:
         members: Members,
         wait_for_starts: Callable[[], object] = lambda: None,
         *,
-        is_sick: bool = False,
+        is_unhealthy: bool = False,
         default_timeout_s: float = inf,
         failed_units: frozenset[str] = frozenset(),
         on_first_states: Callable[[dict[str, State]], object] | None = None,
@@ -77,7 +77,7 @@ class Removal:
         self._waits_for_job = False
         self._closed = Stop()
         self._wakeup = Wakeup()
-        self._steps = StopSteps(members.definition, self._wakeup.wake, is_sick=is_sick)
+        self._steps = StopSteps(members.definition, self._wakeup.wake, is_unhealthy=is_unhealthy)
         self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
 
     @property

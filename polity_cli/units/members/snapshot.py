@@ -6,8 +6,8 @@ from typing import NamedTuple
 from polity_cli.system.systemd import ActiveState, State, is_down, names_in
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.kinds.interface import related
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.parts import STARTS
-from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.states import awaits_restart, is_dying, is_running, is_task, time_of
 
 
@@ -17,7 +17,7 @@ class UnitSnapshot(NamedTuple):
     definition: Definition
     states: Mapping[str, State]
     """Of the named units and their followers."""
-    sights: Mapping[str, ResourceObservation]
+    observations: Mapping[str, ResourceObservation]
     jobs: Mapping[str, str]
     """What is queued for each named service that is not down, such as start or stop."""
     failed_needs: Mapping[str, str]
@@ -40,7 +40,7 @@ class UnitSnapshot(NamedTuple):
 
     def has_crashed(self, unit: str) -> bool:
         state = self.states[unit]
-        return awaits_restart(state) or is_dying(state) or bool(self.sights[unit].lost)
+        return awaits_restart(state) or is_dying(state) or bool(self.observations[unit].lost)
 
     def affected_by_failure(self, unit: str) -> frozenset[str]:
         """Return a failed unit, any others that have crashed, and the units that cannot work without them."""
@@ -93,7 +93,7 @@ class UnitSnapshot(NamedTuple):
             for name in [unit, *self.followers_of(unit)]:
                 if self.has_dropped_out(name, unit):
                     return f"{name} is {self.states[name]['ActiveState']}"
-                if evidence := self.sights[name].lost or self.sights[name].doubt:
+                if evidence := self.observations[name].lost or self.observations[name].doubt:
                     return evidence
         return "{} runs without {}".format(*self.hidden) if self.hidden else ""
 
@@ -115,7 +115,7 @@ class UnitSnapshot(NamedTuple):
         units = self.definition.units
         if any(self.states[unit]["Job"] and self.jobs.get(unit) != "stop" for unit in units):
             return False
-        return any(not is_running(self.states[unit]) or self.sights[unit].lost for unit in units)
+        return any(not is_running(self.states[unit]) or self.observations[unit].lost for unit in units)
 
     @property
     def has_planned_stop(self) -> bool:

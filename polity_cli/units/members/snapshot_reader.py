@@ -10,7 +10,7 @@ from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units import job_lock
 from polity_cli.units.members.login_sessions import LeftoverWorkers
 from polity_cli.units.members.members import Members
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.snapshot import UnitSnapshot
 from polity_cli.units.members.states import (
     awaits_restart,
@@ -54,13 +54,13 @@ class SnapshotReader:
             jobs = self._jobs(states)
             needs = self._failed_needs(states, jobs, since_s)
             self._latest = UnitSnapshot(self._definition, states, {}, jobs, needs, self._hidden(states))
-        sights = {name: self._members.sight(name, state) for name, state in states.items()}
+        observations = {name: self._members.observe(name, state) for name, state in states.items()}
         has_leftovers = self._leftovers.stop(states.values())
         self_stopped = frozenset(
             name for name in states if self._watcher.has_stopped_itself(name, states[name])
         )
         return self._latest._replace(
-            sights=sights,
+            observations=observations,
             job_until_s=job_until_s,
             has_leftovers=has_leftovers,
             self_stopped=self_stopped,
@@ -69,14 +69,14 @@ class SnapshotReader:
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
         """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
-        sights = dict.fromkeys(states, ResourceObservation())
+        observations = dict.fromkeys(states, ResourceObservation())
         latest = self._latest
         if latest is None or latest.states != states:
             jobs = self._jobs(states)
             latest = UnitSnapshot(
                 self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ()
             )
-        return latest._replace(sights=sights, job_until_s=self._look_for_job())
+        return latest._replace(observations=observations, job_until_s=self._look_for_job())
 
     def _latest_kill_s(self, states: Mapping[str, State]) -> float:
         """Return `killed_s`. A kill that a unit's state still shows is left for `Removal` to report."""

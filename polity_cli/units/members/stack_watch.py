@@ -9,7 +9,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.systemd import State, SubState
 from polity_cli.units.members.containers import is_unchanged, start_time
 from polity_cli.units.members.engines import Throttle
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stacks import LABEL, Stack, StackContainer
 from polity_cli.units.members.states import is_up, time_of
 
@@ -37,7 +37,7 @@ class StackWatch:
         """The start time of each container's first process."""
         self._throttle.expire()
 
-    def sight(self, stack: Stack, state: State) -> ResourceObservation:
+    def observe(self, stack: Stack, state: State) -> ResourceObservation:
         """Return what has become of the unit's containers. Raises Unfit."""
         if not is_up(state):  # also during a reload, which may change the set of services
             self._forget()
@@ -61,15 +61,15 @@ class StackWatch:
     def _ask(self, stack: Stack, state: State) -> ResourceObservation:
         self._throttle.expire()
         try:
-            sight = self.evaluate(stack, state)
+            observation = self.evaluate(stack, state)
         except Unfit as error:
             is_still_well = (
                 self._latest == ResourceObservation() and self._processes and self._are_all_alive()
             )
             return ResourceObservation() if is_still_well else ResourceObservation(doubt=str(error))
-        if not sight.lost:
+        if not observation.lost:
             self._throttle.note_answer()
-        return sight
+        return observation
 
     def evaluate(self, stack: Stack, state: State) -> ResourceObservation:
         """Return what the engine says now of a unit that is up. Raises Unfit."""

@@ -199,7 +199,7 @@ def _missing_followers(leader: str, snapshot: UnitSnapshot) -> Iterator[Start]:
     for name in snapshot.followers_of(leader):
         state = snapshot.states[name]
         is_missing = state["ActiveState"] == ActiveState.FAILED or not (is_running(state) or is_task(state))
-        if is_missing or snapshot.sights[name].lost:
+        if is_missing or snapshot.observations[name].lost:
             yield _start_of(name, snapshot)
 
 

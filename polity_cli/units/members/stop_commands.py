@@ -36,7 +36,9 @@ class PendingStopCommands(NamedTuple):
     must_succeed: bool
 
 
-def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) -> PendingStopCommands | None:
+def pending_commands_of(
+    state: State, *, is_unhealthy: bool = False, was_killed: bool = False
+) -> PendingStopCommands | None:
     """Return the stop commands that a service which is down still owes.
 
     A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
@@ -57,7 +59,7 @@ def debt_of(state: State, *, is_sick: bool = False, was_killed: bool = False) ->
     # ExecStopPost= never finds a daemon, so that is no excuse for it.
     if keys == ("ExecStop",) and state["Type"] in _DAEMONS and _has_main_failed(state):
         return PendingStopCommands(keys, must_succeed=False)
-    return PendingStopCommands(keys, must_succeed=not (is_dead or was_killed or is_sick))
+    return PendingStopCommands(keys, must_succeed=not (is_dead or was_killed or is_unhealthy))
 
 
 def _are_settled(commands: str, container: Container | ComposeCommand | None) -> bool:
@@ -88,23 +90,23 @@ def helper_of(unit: str) -> str:
     return f"polity-stop-{unit}"
 
 
-def run(state: State, debt: PendingStopCommands) -> None:
+def run(state: State, pending: PendingStopCommands) -> None:
     """Run the commands as a copy of the unit, which has its user and environment. Raises Unfit, OSError."""
     helper = helper_of(state["Id"])
     path = f"{systemd.unit_folder('/run/systemd/system')}/{helper}"
-    files.replace(path, os.fsencode(_helper_text(state, debt)), 0o644)
+    files.replace(path, os.fsencode(_helper_text(state, pending)), 0o644)
     try:
         systemd.run("systemctl", "start", "--", helper, timeout_s=None)
     finally:
         os.unlink(path)
 
 
-def _helper_text(state: State, debt: PendingStopCommands) -> str:
+def _helper_text(state: State, pending: PendingStopCommands) -> str:
     """Return a oneshot unit with the service's settings, which starts what the service's stop would."""
     unit = state["Id"]
     settings = systemd.settings(unit, "Service")
     lines = [f"{key}={value}" for key, value in settings if not _NOT_COPIED.fullmatch(key)]
-    for wanted in debt.keys:
+    for wanted in pending.keys:
         commands: list[str] = []
         for value in (value for key, value in settings if key == wanted):
             commands = [*commands, f"ExecStart={value}"] if value else []  # an empty value clears the list

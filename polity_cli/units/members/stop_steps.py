@@ -30,20 +30,23 @@ class StopAttempt(NamedTuple):
 
 
 class StopSteps:
-    """`on_done` is called at the end of each attempt. For `is_sick`, see `stop_commands.debt_of`."""
+    """`on_done` is called at the end of each attempt.
+
+    For `is_unhealthy`, see `stop_commands.pending_commands_of`.
+    """
 
     def __init__(
-        self, definition: Definition, on_done: Callable[[Future[object]], object], *, is_sick: bool
+        self, definition: Definition, on_done: Callable[[Future[object]], object], *, is_unhealthy: bool
     ) -> None:
         self._definition = definition
         self._on_done = on_done
-        self.is_sick = is_sick
+        self.is_unhealthy = is_unhealthy
         self.is_hurried = False
         self.is_killed = False
         self.is_forgiven = False
         self.attempts: dict[tuple[str, str], StopAttempt] = {}
         """The latest, by unit and action."""
-        self.debts: dict[str, stop_commands.PendingStopCommands] = {}
+        self.pending_commands: dict[str, stop_commands.PendingStopCommands] = {}
         """These stay if somebody runs `systemctl reset-failed`."""
         self.termed_s: dict[str, float] = {}
         """When polity first sent TERM for each unit."""

@@ -47,7 +47,7 @@ def evaluate_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: st
         return UnitVerdict(ending, unit, how_it_ended(unit, state))
     if state["Job"]:
         return None
-    if lost := snapshot.sights[unit].lost:
+    if lost := snapshot.observations[unit].lost:
         return UnitVerdict(UnitEnding.CRASHED, unit, lost)
     if not is_down(state):
         return None
@@ -78,7 +78,7 @@ def evaluate_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | No
 def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
     """Return how a follower has ended by itself; "" if it has not."""
     state = snapshot.states[name]
-    if lost := snapshot.sights[name].lost:
+    if lost := snapshot.observations[name].lost:
         return lost
     if state["Job"] or not is_down(state):
         return ""

@@ -27,7 +27,7 @@ from polity_cli.units.members import disks
 from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.setup import address_conflicts, disk_fence, rivals
+from polity_cli.units.setup import address_conflicts, disk_fence, role_conflicts
 from polity_cli.units.setup.supervisor_state import commands_in_force
 from polity_cli.wire.fence import Fence
 
@@ -222,7 +222,7 @@ def check_cluster(
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
     warnings = _check_preferred_node(session, service, definition)
-    warnings += rivals.check(session, service, definition, Deadline(timeout_s))
+    warnings += role_conflicts.check(session, service, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
     warnings += disk_fence.admit(session.node, service.definition(), definition)
     lasting = _changed_lasting_members(service, definition)

@@ -84,15 +84,15 @@ def _plan_change(
         return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
     if cause := _why_renew(supervisor, command):
-        way = ApplyMethod.RENEW
+        method = ApplyMethod.RENEW
     else:
-        way = ApplyMethod.RELOAD
+        method = ApplyMethod.RELOAD
         cause = definition_change.restart_cause(old, command) or definition_change.lost_seat(
             supervisor.seat, command
         )
     if cause:
         supervisor.check_unpinned()
-    return ServicePlan(way, running, cause, supervisor.holds)
+    return ServicePlan(method, running, cause, supervisor.holds)
 
 
 def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:

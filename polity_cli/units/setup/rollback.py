@@ -17,7 +17,7 @@ from polity_cli.units.managed_service import ManagedService, SupervisorCommand, 
 from polity_cli.units.members.members import Members
 from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
-from polity_cli.units.setup import disk_fence, install, rivals, stopping
+from polity_cli.units.setup import disk_fence, install, role_conflicts, stopping
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.supervisor import definition_change
@@ -102,7 +102,7 @@ def _check_still_available(service: ManagedService, command: SupervisorCommand, 
             raise Unfit(f"one of its previous resources now belongs to {other.definition().role}")
     if (previous.addresses, previous.fence) != (failed.addresses, failed.fence):
         with session_for(command) as session:
-            rivals.check(session, service, previous, Deadline(QUERY_TIMEOUT_S))
+            role_conflicts.check(session, service, previous, Deadline(QUERY_TIMEOUT_S))
             disk_fence.admit(session.node, failed, previous)
 
 

@@ -151,7 +151,7 @@ def restore_blocked_paths(disk: ScsiDisk, key: Key, access: Access) -> None:
 def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Remove the keys of earlier holders, and reserve the disk: steps 2 to 5 above."""
     for _ in range(_ROUNDS):
-        others = confirmed_rivals(disk, key, access)
+        others = confirmed_competitors(disk, key, access)
         with suppress(Conflict):  # a key has gone meanwhile, perhaps this node's
             for other in in_removal_order(disk, others):
                 disk.preempt(key.number, other)
@@ -165,7 +165,7 @@ def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
     )
 
 
-def confirmed_rivals(disk: ScsiDisk, key: Key, access: Access) -> set[int]:
+def confirmed_competitors(disk: ScsiDisk, key: Key, access: Access) -> set[int]:
     others = disk.keys() - {key.number}
     access.confirm()
     return others

@@ -94,7 +94,7 @@ class Control:
         if noted := read(_cause_file(self._service)):
             note_stop_cause(self._service, "")  # use it once, in case the command was killed
             return noted
-        return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_PERSON
+        return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_OPERATOR
 
     def announce(self) -> None:
         """Notify the command that requested the reload that the new program is running."""

@@ -57,11 +57,11 @@ class InheritedRole(NamedTuple):
     readiness: Readiness | None = None
     """Version 0.2.0 hands over neither this nor `marks`."""
 
-    def held(self, tenancy: InheritedLease, job: Job, client: Client) -> HeldRole:
+    def held(self, lease: InheritedLease, job: Job, client: Client) -> HeldRole:
         """Return the role or the lock under the bounds of the new `job`."""
-        job = job._replace(role=tenancy.name, seat=self.seat)
-        confirmed_s = as_confirmed_s(tenancy.lease_ends_s, job.bounds)
-        return HeldRole(job, client, self.node, tenancy.tenure, self.electorate, self.run_lock, confirmed_s)
+        job = job._replace(role=lease.name, seat=self.seat)
+        confirmed_s = as_confirmed_s(lease.lease_ends_s, job.bounds)
+        return HeldRole(job, client, self.node, lease.tenure, self.electorate, self.run_lock, confirmed_s)
 
 
 class HandoverState(NamedTuple):

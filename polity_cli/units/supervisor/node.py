@@ -13,7 +13,7 @@ from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.interface import Fencing
-from polity_cli.units.guards.upkeep import ServiceInspector
+from polity_cli.units.guards.inspector import ServiceInspector
 from polity_cli.units.members.group import Group
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.supervisor.control import Control
@@ -30,7 +30,7 @@ class NodeParts(NamedTuple):
     client: Client
     load_settings: Callable[[], Settings]
     group: Group
-    upkeep: ServiceInspector
+    inspector: ServiceInspector
     fences: Mapping[Fence, Fencing]
     control: Control
     waker: Waker

@@ -18,7 +18,7 @@ from polity_cli.system.threads import start_thread
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
-from polity_cli.units.guards.upkeep import ServiceInspector
+from polity_cli.units.guards.inspector import ServiceInspector
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.group import Group
@@ -59,7 +59,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             client=client,
             load_settings=load_settings,
             group=Group(service, definition, waker.wake),
-            upkeep=ServiceInspector(service, definition),
+            inspector=ServiceInspector(service, definition),
             fences=fences_of(service),
             control=control,
             waker=waker,

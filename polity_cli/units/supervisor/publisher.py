@@ -43,7 +43,7 @@ class StatusPublisher:
         self._node = node
         self._unfit = UnfitStandby(Frontend())
         self._has_withdrawn = False
-        self._showing = SupervisorStatus("")
+        self._status = SupervisorStatus("")
         self._record: Record | None = None
         self._fields: dict[str, object] = {}
         self._inspected = Findings()
@@ -77,31 +77,31 @@ class StatusPublisher:
         if record != self._record:
             self._record = record
             self._node.control.publish(record)
-        self.show(decision.showing)
+        self.show(decision.status)
 
-    def show(self, showing: SupervisorStatus) -> None:
+    def show(self, status: SupervisorStatus) -> None:
         """Set the line of `systemctl status`, and log it if it is new."""
-        is_new = showing.text != self._showing.text
-        if is_new or (showing.level > DEBUG and showing.level != self._showing.level):
-            logger.log(showing.level, "%s", showing.text)
+        is_new = status.text != self._status.text
+        if is_new or (status.level > DEBUG and status.level != self._status.level):
+            logger.log(status.level, "%s", status.text)
         if is_new:
             with suppress(OSError):
-                self._node.notify(f"STATUS={' '.join(showing.text.split())}")
-        self._showing = showing
+                self._node.notify(f"STATUS={' '.join(status.text.split())}")
+        self._status = status
 
     def _report_phase(self, decision: Decision, facts: Facts) -> None:
-        showing = decision.showing
+        status = decision.status
         is_at_work = decision.state.mode in _AT_WORK
         if is_at_work and self._record is not None and self._record.mode not in _AT_WORK:
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # time the start from here
-        elif is_at_work and showing.phase is Phase.STARTING and self._ends_maintenance(decision):
+        elif is_at_work and status.phase is Phase.STARTING and self._ends_maintenance(decision):
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)
-        if self._showing.phase is Phase.UP and showing.phase is Phase.STARTING:
-            logger.info("%s is no longer up: %s", facts.job.role, showing.why)
-        if showing.phase is not None:
-            self.reporter.tell(showing.phase, "" if is_at_work else showing.why)
+        if self._status.phase is Phase.UP and status.phase is Phase.STARTING:
+            logger.info("%s is no longer up: %s", facts.job.role, status.why)
+        if status.phase is not None:
+            self.reporter.tell(status.phase, "" if is_at_work else status.why)
 
     def _ends_maintenance(self, decision: Decision) -> bool:
         """Return whether a pin or a deliberate stop ends now. That time does not count as a slow start."""
@@ -109,7 +109,7 @@ class StatusPublisher:
         if last is None:
             return False
         ends_pin = last.mode is Mode.PINNED and decision.state.mode is Mode.RUNNING
-        return ends_pin or (last.is_down and not decision.showing.is_down)
+        return ends_pin or (last.is_down and not decision.status.is_down)
 
     def _report_end(self, decision: Decision, facts: Facts) -> None:
         stopping = decision.state.stopping
@@ -167,7 +167,7 @@ class StatusPublisher:
         """
         noted = ""
         while not stop.is_set():
-            note = self._showing.note
+            note = self._status.note
             self._tell_voters(note, is_new=note != noted)
             noted = note
             stop.wait(RETRY_S)
@@ -195,11 +195,11 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "is_pinned": not decision.timers.has_deadline,
         "lock_term": decision.state.lock_term if is_at_work else 0,
         "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
-        "without_mount": decision.showing.without_mount,
-        "missing_layer": decision.showing.missing_layer,
+        "without_mount": decision.status.without_mount,
+        "missing_layer": decision.status.missing_layer,
         "running_service": snapshot.running_service if is_pinned and snapshot else "",
         "lacks_address": is_pinned and not facts.members.are_addresses_set,
-        "is_down": decision.showing.is_down,
+        "is_down": decision.status.is_down,
         "blocks_starts": is_pinned and decision.state.blocks_starts,
         "started_by": (),
         "left_stopped": (),
@@ -228,12 +228,12 @@ def _needs_quorum(mode: Mode, facts: Facts) -> bool:
 def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
     mode = decision.state.mode
     seat = facts.role.lease.seat if facts.role.lease else 1
-    showing = decision.showing
+    status = decision.status
     last = last or Record(mode)
     change_failure = decision.rolls_back or (facts.change.failure if facts.change else "")
     record = Record(
         mode,
-        showing.text,
+        status.text,
         seat,
         facts.role.is_waiting,
         has_held=mode in _AT_WORK or last.has_held,
@@ -246,10 +246,10 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
     )
     if mode in _AT_WORK:
         return record._replace(
-            phase=showing.phase or Phase.STARTING,
-            why_not_up=showing.why,
-            up_since_s=decision.state.readiness.up_since_s if showing.phase is Phase.UP else 0.0,
-            is_down=showing.is_down,
+            phase=status.phase or Phase.STARTING,
+            why_not_up=status.why,
+            up_since_s=decision.state.readiness.up_since_s if status.phase is Phase.UP else 0.0,
+            is_down=status.is_down,
         )
     if last.mode in _AT_WORK and (failure := decision.state.stopping.ended.unhealthy):
         record = record._replace(failure=failure, failed_s=facts.members.now_s)

@@ -153,13 +153,13 @@ def _holding_of(fields: dict[str, Any]) -> InheritedRole:
     return InheritedRole(**known)._replace(
         electorate=decode_record(fields["electorate"]),
         run_lock=run_lock,
-        role=_tenancy_of(fields["role"]),
-        lock=fields["lock"] and _tenancy_of(fields["lock"]),
+        role=_lease_of(fields["role"]),
+        lock=fields["lock"] and _lease_of(fields["lock"]),
         marks=marks and {unit: StartMark(Stage(stage), since_s) for unit, (stage, since_s) in marks.items()},
         readiness=readiness and Readiness(*readiness),
     )
 
 
-def _tenancy_of(values: list[Any]) -> InheritedLease:
+def _lease_of(values: list[Any]) -> InheritedLease:
     name, tenure, lease_ends_s = values
     return InheritedLease(name, Tenure(*tenure), lease_ends_s)

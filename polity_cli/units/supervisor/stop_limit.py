@@ -23,7 +23,7 @@ class StopLimit:
     def __init__(self, held: HeldRole) -> None:
         self.covered_s = 0.0
         self._held = held
-        self._respectful = {held.node}
+        self._compatible_nodes = {held.node}
 
     def keep_extending(self, stop: Stop) -> None:
         pause_s = _QUICK_S
@@ -40,9 +40,9 @@ class StopLimit:
         deadline = Deadline(QUERY_TIMEOUT_S)
         with held.client.session(stop, QUERY_TIMEOUT_S) as session:
             session.renew(role, held.tenure.term, held.job.bounds.lease_s, deadline=deadline)
-            unknown = pins.contenders(session, role, deadline) - self._respectful
+            unknown = pins.contenders(session, role, deadline) - self._compatible_nodes
             ignorers = pins.lock_ignorers(session, role, unknown, deadline)
-        self._respectful |= unknown.difference(ignorers)
+        self._compatible_nodes |= unknown.difference(ignorers)
         if ignorers:
             logger.debug("%s: the stop gets no more time, because %s may ignore the lock", role, ignorers)
             return

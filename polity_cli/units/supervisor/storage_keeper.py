@@ -62,7 +62,7 @@ class StorageKeeper:
         self._lock_manager = lock_manager
         self._is_needed = node.definition.fence == Fence.DISK
         self._storage: Storage | None = None
-        self._shift = _StorageGoalPeriod(_StorageGoal.LEAVE)
+        self._period = _StorageGoalPeriod(_StorageGoal.LEAVE)
         self._thread: Future[None] | None = None
         self._called_s = inf
         """When the current storage call began."""
@@ -75,25 +75,25 @@ class StorageKeeper:
 
     @property
     def is_taken(self) -> bool:
-        return not self._is_needed or (self._shift.goal is _StorageGoal.HOLD and self._shift.result.is_done)
+        return not self._is_needed or (self._period.goal is _StorageGoal.HOLD and self._period.result.is_done)
 
     def condition(self) -> Condition:
         """Return the state to report.
 
         A holder's failure is added as a warning, since a pin keeps it running.
         """
-        found = self._shift.result.condition
+        found = self._period.result.condition
         problem = _HANGS if self._hangs else found.unfit
-        if problem is None or self._shift.goal is not _StorageGoal.HOLD:
+        if problem is None or self._period.goal is not _StorageGoal.HOLD:
             return found
         return found._replace(problems=(*found.problems, problem._replace(effect=Effect.DOUBTFUL)))
 
-    def trouble(self) -> EligibilityProblem | None:
+    def eligibility_problem(self) -> EligibilityProblem | None:
         """Return why the node cannot be a standby or continue its term. This is thread-safe."""
-        shift = self._shift
-        holds = shift.goal is _StorageGoal.HOLD
-        problem = shift.result.condition.unfit if holds else self._unfit
-        is_at_work = holds and (shift.result.is_done or shift.is_adopted)
+        period = self._period
+        holds = period.goal is _StorageGoal.HOLD
+        problem = period.result.condition.unfit if holds else self._unfit
+        is_at_work = holds and (period.result.is_done or period.is_adopted)
         if self._hangs and not is_at_work:
             problem = _HANGS
         is_excused = (self._storage or Storage).predicts_failures
@@ -103,7 +103,7 @@ class StorageKeeper:
         """Return how far a stop has come, with the release of the storage as its last step."""
         self._are_members_gone = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
-        result = self._shift.result if self._shift.goal is _StorageGoal.RELEASE else _StorageResult()
+        result = self._period.result if self._period.goal is _StorageGoal.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
         if problem := _HANGS if self._hangs else result.condition.unfit:
@@ -121,8 +121,8 @@ class StorageKeeper:
         if not self._is_needed:
             return
         goal = _StorageGoal.LEAVE if is_adopting else self._goal_in(mode)
-        if goal is not self._shift.goal:
-            self._begin_shift(goal)
+        if goal is not self._period.goal:
+            self._begin_period(goal)
         self._was_adopting = is_adopting
         if self._thread is None:
             self._thread = self._node.in_background("storage", self._serve)
@@ -144,71 +144,71 @@ class StorageKeeper:
             return _StorageGoal.LEAVE
         return _StorageGoal.STAND_BY
 
-    def _begin_shift(self, goal: _StorageGoal) -> None:
-        shift = _StorageGoalPeriod(goal, is_adopted=self._was_adopting and goal is _StorageGoal.HOLD)
+    def _begin_period(self, goal: _StorageGoal) -> None:
+        period = _StorageGoalPeriod(goal, is_adopted=self._was_adopting and goal is _StorageGoal.HOLD)
         if goal is _StorageGoal.HOLD:
             assert self._lock_manager.renewals is not None
             lock = self._lock_manager.renewals.held
-            confirm_lock = partial(confirm, lock, shift.over)
-            shift.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, shift.over)
+            confirm_lock = partial(confirm, lock, period.over)
+            period.access = Access(lock.client, lock.node, lock.tenure.term, confirm_lock, period.over)
             # If HOLD is the first goal, this program has inherited the storage in a reload.
-            shift.result = _StorageResult(is_done=self._thread is None)
+            period.result = _StorageResult(is_done=self._thread is None)
         elif goal is _StorageGoal.STAND_BY:
-            shift.result = _StorageResult(condition=Condition(unfit=self._unfit))
-        earlier = self._shift
-        self._shift = shift
+            period.result = _StorageResult(condition=Condition(unfit=self._unfit))
+        earlier = self._period
+        self._period = period
         earlier.over.set()
 
     # The thread
 
     def _serve(self) -> None:
         while True:
-            shift = self._shift
+            period = self._period
             self._called_s = boottime_s()
-            result, pause_s = self._attempt(shift)
+            result, pause_s = self._attempt(period)
             has_hung = self._hangs
             self._called_s = inf
             for problem in result.condition.problems:
-                if problem not in shift.result.condition.problems and not shift.over.is_set():
+                if problem not in period.result.condition.problems and not period.over.is_set():
                     logger.warning("%s; %s", problem.text, problem.hint)
-            if shift.goal is _StorageGoal.STAND_BY:
+            if period.goal is _StorageGoal.STAND_BY:
                 self._unfit = result.condition.unfit
-            if result != shift.result or has_hung:
-                shift.result = result
+            if result != period.result or has_hung:
+                period.result = result
                 self._node.waker.wake()
-            shift.over.wait(pause_s)
+            period.over.wait(pause_s)
 
-    def _attempt(self, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
+    def _attempt(self, period: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
         """Make one call. Returns its result, and the time until the next."""
         pause_s = RETRY_S
         try:
             self._storage = self._storage or registry.storage_of(self._node.definition)
-            return self._call(self._storage, shift)
+            return self._call(self._storage, period)
         except (Unfit, OSError) as error:
             hint = error.hint if isinstance(error, Unfit) else _HINT
             condition = Condition(unfit=ServiceProblem(Effect.UNFIT, str(error), hint))
-            if self._storage is None and shift.goal is _StorageGoal.HOLD and shift.result.is_done:
+            if self._storage is None and period.goal is _StorageGoal.HOLD and period.result.is_done:
                 # Failing to look up the storage after a reload says nothing about the running service.
                 condition = Condition(problems=(ServiceProblem(Effect.DOUBTFUL, str(error), hint),))
-            if shift.goal in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
+            if period.goal in (_StorageGoal.STAND_BY, _StorageGoal.HOLD):
                 pause_s = (self._storage or Storage).check_s
         except PolityError as error:
             problem = ServiceProblem(
                 Effect.DOUBTFUL, f"--fence disk is waiting for the voters: {error}", "see `polity status`"
             )
-            condition = shift.result.condition._replace(problems=(problem,))
-        return shift.result._replace(condition=condition), pause_s
+            condition = period.result.condition._replace(problems=(problem,))
+        return period.result._replace(condition=condition), pause_s
 
-    def _call(self, storage: Storage, shift: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
+    def _call(self, storage: Storage, period: _StorageGoalPeriod) -> tuple[_StorageResult, float]:
         client = self._node.client
-        match shift.goal:
+        match period.goal:
             case _StorageGoal.STAND_BY:
                 return _StorageResult(condition=storage.check_standby(client)), storage.check_s
             case _StorageGoal.HOLD:
-                assert shift.access is not None
-                if shift.result.is_done:
-                    return _StorageResult(True, storage.check_holder(shift.access)), storage.check_s
-                storage.take(shift.access, is_in_use=shift.is_adopted)
+                assert period.access is not None
+                if period.result.is_done:
+                    return _StorageResult(True, storage.check_holder(period.access)), storage.check_s
+                storage.take(period.access, is_in_use=period.is_adopted)
                 return _StorageResult(is_done=True), RETRY_S
             case _StorageGoal.ASSIST_STOP:
                 if removal := self._node.group.removal:

@@ -111,7 +111,7 @@ class SupervisorReplacement:
             work_term=self._role.work_term,
             timeout_s=self._lock_manager.timeout_s,
             is_pinned=state.mode is Mode.PINNED,
-            is_up=decision.showing.phase is Phase.UP,
+            is_up=decision.status.phase is Phase.UP,
             marks=dict(state.progress.marks),
             readiness=state.readiness,
         )

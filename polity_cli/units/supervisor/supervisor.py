@@ -22,7 +22,7 @@ from polity_cli.units.supervisor.background_tasks import BackgroundTasks, Task
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
 from polity_cli.units.supervisor.checks import Checks
 from polity_cli.units.supervisor.double_mounts import DoubleMounts
-from polity_cli.units.supervisor.fitness import EligibilityChecker, trouble_of
+from polity_cli.units.supervisor.eligibility import EligibilityChecker, problem_of
 from polity_cli.units.supervisor.inheritance import HandoverState
 from polity_cli.units.supervisor.kill_log import KillLog
 from polity_cli.units.supervisor.leases import set_deadline
@@ -56,12 +56,12 @@ class Supervisor:
         self._timers = TimerSetter(node, self._lock_manager)
         self._checks = Checks(node)
         self._change = ChangeWatcher(node)
-        self._succession = SupervisorReplacement(node, self._role, self._lock_manager, self._reporter)
+        self._replacement = SupervisorReplacement(node, self._role, self._lock_manager, self._reporter)
         self._tasks = BackgroundTasks(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = RuleState(Mode.WITHDRAWING, boottime_s())
         self._storage = StorageKeeper(node, self._lock_manager)
-        self._fitness = EligibilityChecker(node, self._storage)
+        self._eligibility = EligibilityChecker(node, self._storage)
         self._error: Unfit | OSError | None = None
         """Why the latest decision could not be carried out."""
 
@@ -69,10 +69,10 @@ class Supervisor:
         """Run until `ending` is set. Raises PolityError, for example if a resource cannot be stopped."""
         node = self._node
         node.control.orders.wake = node.waker.wake
-        node.group.on_patrol = self._fitness.wake_at_change
+        node.group.on_standby_snapshot = self._eligibility.wake_at_change
         node.control.start(self._publisher.on_reload_error)
         with node.ending.waking(node.waker.wake), closing(self._reporter), closing(self._role):
-            node.upkeep.begin(self._publisher.on_findings, node.ending)
+            node.inspector.begin(self._publisher.on_findings, node.ending)
             self._begin(inherited, adopts=adopts)
             self._kill_log.load()
             while (decision := self._step()).state.mode is not Mode.ENDED:
@@ -83,8 +83,8 @@ class Supervisor:
         shutdown, expires_s = self._reporter.shutdown_notice()
         facts = self._observe(shutdown)
         decision = decide(self._state, facts).waking_by(expires_s)
-        for remark in decision.remarks:
-            logger.log(remark.level, "%s", remark.text)
+        for log_line in decision.log_lines:
+            logger.log(log_line.level, "%s", log_line.text)
         self._enter(decision.state)
         if facts.members.snapshot is not None:
             self._kill_log.record(facts.members.snapshot.killed_s)
@@ -101,7 +101,7 @@ class Supervisor:
         node = self._node
         state = self._state = self._state._replace(stopped_s=node.group.noted_stop_s())
         if inherited is not None:
-            state = self._succession.inherit(state, inherited)
+            state = self._replacement.inherit(state, inherited)
         elif adopts:
             self._adoption = Adoption(node.job)
             state = RuleState(
@@ -133,8 +133,8 @@ class Supervisor:
         """Gather the facts. Those that may take a moment come first, so that the deadlines are current."""
         node = self._node
         self._tasks.collect()
-        trouble = self._trouble(shutdown)
-        pending = self._succession.pending()
+        eligibility_problem = self._eligibility_problem(shutdown)
+        pending = self._replacement.pending()
         members = node.group.facts()
         lock = self._lock_manager.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
         return Facts(
@@ -149,7 +149,7 @@ class Supervisor:
             has_storage=self._storage.is_taken,
             busy=self._tasks.busy,
             passed_s=self._checks.passed_s,
-            trouble=trouble,
+            eligibility_problem=eligibility_problem,
             adoption=self._adoption.facts(lock.lease) if self._adoption else None,
             pending=pending,
             checks=self._checks.facts,
@@ -157,17 +157,17 @@ class Supervisor:
             shutdown=shutdown,
         )
 
-    def _trouble(self, shutdown: ShutdownNotice | None) -> EligibilityProblem | None:
+    def _eligibility_problem(self, shutdown: ShutdownNotice | None) -> EligibilityProblem | None:
         """Return the failure that affects the active resources or, on a standby, would prevent a start."""
         if self._state.mode in _WITH_MEMBERS:
-            return trouble_of(self._error) if self._error else self._storage.trouble()
+            return problem_of(self._error) if self._error else self._storage.eligibility_problem()
         if shutdown is not None:
             return EligibilityProblem(shutdown.text, SHUTDOWN_HINT, is_excused=True)
-        if trouble := self._fitness.check(is_adopting=self._adoption is not None):
-            return trouble
+        if eligibility_problem := self._eligibility.check(is_adopting=self._adoption is not None):
+            return eligibility_problem
         if (
             BackgroundTask.TAKE_LOCK in self._tasks.busy
-            and self._fitness.timeout_s != self._lock_manager.timeout_s
+            and self._eligibility.timeout_s != self._lock_manager.timeout_s
         ):
             return EligibilityProblem("the timeout of the fence has changed")
         return None
@@ -214,7 +214,7 @@ class Supervisor:
             self._node.control.orders.finish(decision.answer)
         elif decision.replaces and self._error is None:
             self._publisher.show(SupervisorStatus("replaces its program", level=INFO))
-            self._succession.replace_program(decision)
+            self._replacement.replace_program(decision)
         else:
             return
         self._node.waker.wake()
@@ -231,7 +231,7 @@ class Supervisor:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))
             case BackgroundTask.TAKE_LOCK:
-                return lock_manager.taking(role.held.job.role, self._fitness.timeout_s)
+                return lock_manager.taking(role.held.job.role, self._eligibility.timeout_s)
             case BackgroundTask.RESUME_LOCK:
                 return lock_manager.resuming()
             case BackgroundTask.RESTORE_LEASE:
@@ -242,7 +242,7 @@ class Supervisor:
             case BackgroundTask.REGAIN_ROLE:
                 return role.regaining()
             case BackgroundTask.PROLONG:
-                return self._succession.prolonging()
+                return self._replacement.prolonging()
             case BackgroundTask.EXTEND_STOP:
                 return role.extending_stop()
             case BackgroundTask.NOTE_UNFIT:

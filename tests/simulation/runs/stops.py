@@ -98,7 +98,7 @@ class Stops(ServiceSimulation):
                 systemd.submit("start", value)
                 systemd.units[value].stop_s = float(seconds)
             case Step.SICKEN:
-                systemd.units[SERVER].is_sick = True
+                systemd.units[SERVER].is_unhealthy = True
             case Step.QUEUE_START:
                 systemd.units["slow.service"].start_s = float(value)
                 systemd.submit("start", "slow.service", SERVER)

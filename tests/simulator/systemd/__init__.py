@@ -13,8 +13,8 @@ time. A duration of `inf` hangs until the unit's time-out.
   `submit` returns the jobs of a start, stop or restart. Each of `on_change` is called with a unit whose
   state, process or mount has changed. Also `units`, `reload`, `is_mount_point` and `power_off`.
 - Each unit: `start_s`, `stop_s`, `fails_to_start`; `active_state`, `sub_state`, `result`, `job`, `starts`.
-- `Service`: `warm_up_s`, `is_sick`, `answers`; `main_pid`, `control_group`, `exit`, `kill`. For a process
-  that the caller simulates: `external`, `notify`, `watchdog_at_s`, `stop_post`.
+- `Service`: `warm_up_s`, `is_unhealthy`, `answers`; `main_pid`, `control_group`, `exit`, `kill`. For a
+  process that the caller simulates: `external`, `notify`, `watchdog_at_s`, `stop_post`.
 - `Mount`: `is_busy`, `is_mounted`, `mount_by_hand`, `unmount_by_hand`.
 
 Left out: sockets, targets, reloads of services, start limits, ExecStop=, all processes but the main one, and

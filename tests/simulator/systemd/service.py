@@ -46,7 +46,7 @@ class Service(Unit):
         super().__init__(systemd, name, texts)
         self.warm_up_s = 0.0
         """How long the service is active before it answers. A change counts from the next start."""
-        self.is_sick = False
+        self.is_unhealthy = False
         self.external: External | None = None
         self.stop_post: Callable[[Callable[[], None]], object] | None = None
         """Stands for ExecStopPost=. It gets a function to call when it is done."""
@@ -76,7 +76,7 @@ class Service(Unit):
     @property
     def answers(self) -> bool:
         """Whether a health check would pass now."""
-        return self.is_active and not self.is_sick and self._systemd.now() >= self._warm_at_s
+        return self.is_active and not self.is_unhealthy and self._systemd.now() >= self._warm_at_s
 
     # What the process does, and what is done to it
 

@@ -11,7 +11,7 @@ from polity_cli.units.members.containers import STARTS_CONTAINER, Container, Con
 from polity_cli.units.members.engines import DOCKER, Throttle
 from polity_cli.units.members.kinds.interface import ResourceContext
 from polity_cli.units.members.kinds.service import ServiceKind, sockets_of
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stacks import Stack
 from polity_cli.units.members.states import is_running
 from polity_cli.units.members.stop_steps import StopSteps
@@ -82,15 +82,15 @@ class ContainerKind(ServiceKind):
 
     # At work
 
-    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
-        sight = super().sight(members, state)
+    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
+        observation = super().observe(members, state)
         if self._is_engine_down(members, state):
-            return sight
-        outside = self._sight_of_workload(state)
-        return sight if sight.lost and not outside.lost else outside
+            return observation
+        outside = self._observe_workload(state)
+        return observation if observation.lost and not outside.lost else outside
 
-    def _sight_of_workload(self, state: State) -> ResourceObservation:
-        sighting = self._watch.sight(state)
+    def _observe_workload(self, state: State) -> ResourceObservation:
+        sighting = self._watch.observe(state)
         if sighting is ContainerState.ENDED:
             return ResourceObservation(lost=f"the container of {self.name} has ended")
         if sighting is ContainerState.UNKNOWN:

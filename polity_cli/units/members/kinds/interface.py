@@ -10,7 +10,7 @@ from polity_cli.system.systemd import ActiveState, LoadState, State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.mounts import Mount
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
@@ -127,7 +127,7 @@ class MemberKind(ABC):
         """Do what must come before systemd starts the unit."""
 
     @abstractmethod
-    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         """Return what systemd's state does not tell, and note what the stop must check."""
 
     def end_remains(self, members: ResourceContext, state: State) -> bool:

@@ -18,7 +18,7 @@ from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity, related
 from polity_cli.units.members.mounts import Mount, is_of_the_system
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
@@ -93,7 +93,7 @@ class MountKind(MemberKind):
     def prepare_start(self, members: ResourceContext) -> None:
         members.mount(self.name)  # reads the unit now, because fstab may change before the stop
 
-    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         if not is_down(state):
             with suppress(Unfit, OSError):
                 members.mount(self.name).note_presence()

@@ -16,8 +16,8 @@ from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import cgroup, login_sessions, stop_commands
 from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity
 from polity_cli.units.members.mounts import point_of
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.sight import ResourceObservation
 from polity_cli.units.members.states import is_dying, is_running, is_task, time_of
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
@@ -130,7 +130,7 @@ RestartPreventExitStatus=
     def prepare_start(self, members: ResourceContext) -> None:
         """A service needs nothing."""
 
-    def sight(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         login_sessions.claim(state)  # a new session changes no state of the unit
         if self.name in members.definition.units and self._has_lost_its_daemon(state):
             return ResourceObservation(lost=f"{self.name} has no process left")
@@ -167,7 +167,7 @@ RestartPreventExitStatus=
         if left := members.presence(self.name, state):
             self._force(members, state, steps)
             return left
-        return self._settle_debt(state, steps) if self.name.endswith(".service") else ""
+        return self._retry_pending_commands(state, steps) if self.name.endswith(".service") else ""
 
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """End what systemd leaves: send TERM, and later KILL, to the processes that KillMode= has spared."""
@@ -181,27 +181,29 @@ RestartPreventExitStatus=
             steps.killed.add(self.name)
             processes.signal_all(remains, signal.SIGKILL)
 
-    def _settle_debt(self, state: State, steps: StopSteps) -> str:
+    def _retry_pending_commands(self, state: State, steps: StopSteps) -> str:
         """Repeat the stop commands that have not succeeded. Returns what is still owed."""
-        debt = stop_commands.debt_of(state, is_sick=steps.is_sick, was_killed=self.name in steps.killed)
-        debt = debt or steps.debts.get(self.name)
-        if debt is None:
+        pending = stop_commands.pending_commands_of(
+            state, is_unhealthy=steps.is_unhealthy, was_killed=self.name in steps.killed
+        )
+        pending = pending or steps.pending_commands.get(self.name)
+        if pending is None:
             return ""
-        if self.name not in steps.debts:
+        if self.name not in steps.pending_commands:
             logger.debug(
                 "%s: %s= has to run again, because the unit's result is %s",
                 self.name,
-                debt.keys[0],
+                pending.keys[0],
                 state["Result"],
             )
-        steps.debts[self.name] = debt
+        steps.pending_commands[self.name] = pending
         attempt = steps.attempts.get((self.name, "undo"))
         if not steps.is_forgiven:
-            owed = f"{debt.keys[0]}= of {self.name} has not succeeded"
+            owed = f"{pending.keys[0]}= of {self.name} has not succeeded"
             if attempt is not None and not attempt.task.done():
                 return owed
-            if attempt is None or (debt.must_succeed and attempt.task.exception()):
-                steps.attempt(self.name, "undo", partial(stop_commands.run, state, debt))
+            if attempt is None or (pending.must_succeed and attempt.task.exception()):
+                steps.attempt(self.name, "undo", partial(stop_commands.run, state, pending))
                 return owed
         if state["Result"] != UnitResult.SUCCESS:  # or the next supervisor would find the same debt
             systemd.systemctl("reset-failed", "--", self.name)

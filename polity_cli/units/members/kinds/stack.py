@@ -13,7 +13,7 @@ from polity_cli.units.members.compose_config import ComposeConfig
 from polity_cli.units.members.containers import REVIVING
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
-from polity_cli.units.members.sight import ResourceObservation
+from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stack_watch import StackWatch
 from polity_cli.units.members.stacks import Stack, StackContainer
 from polity_cli.units.members.states import is_up
@@ -109,5 +109,5 @@ class StackKind(ContainerKind):
 
     # At work
 
-    def _sight_of_workload(self, state: State) -> ResourceObservation:
-        return self._stack_watch.sight(self._workload(state), state)
+    def _observe_workload(self, state: State) -> ResourceObservation:
+        return self._stack_watch.observe(self._workload(state), state)

@@ -21,9 +21,9 @@ from polity_cli.units.storage.mirror.rules import Current
 
 _BOTH = "(both)"
 _BY_RULE = b"\xa7mir"
-_BY_PERSON = b"\xa7los"
+_BY_OPERATOR = b"\xa7los"
 _AS_QUESTION = b"\xa7ask"
-_PREFIXES = {Current.ACCEPTED: _BY_PERSON, Current.QUESTIONED: _AS_QUESTION}
+_PREFIXES = {Current.ACCEPTED: _BY_OPERATOR, Current.QUESTIONED: _AS_QUESTION}
 REASONS = {
     Current.BOTH: "both copies are current",
     Current.QUESTIONED: "the secondary has caught up",
@@ -49,7 +49,7 @@ class Mark(NamedTuple):
 
     @property
     def is_known(self) -> bool:
-        return self.tenure.claim.startswith((_BY_RULE, _BY_PERSON, _AS_QUESTION))
+        return self.tenure.claim.startswith((_BY_RULE, _BY_OPERATOR, _AS_QUESTION))
 
     @property
     def node(self) -> str:
@@ -71,7 +71,7 @@ class Mark(NamedTuple):
             return Current.OTHER
         if not copy.disk_id or copy.disk_id != self.disk_id:
             return Current.UNCONFIRMED
-        return Current.ACCEPTED if self.tenure.claim.startswith(_BY_PERSON) else Current.OWN
+        return Current.ACCEPTED if self.tenure.claim.startswith(_BY_OPERATOR) else Current.OWN
 
 
 def read(session: Session, resource: str) -> Mark:

@@ -64,12 +64,12 @@ def with_verdict(decision: Decision, facts: Facts) -> Decision:
         return decision
     if state.mode in (Mode.ADOPTING, Mode.AWAITING_LOCK):
         return decision
-    if facts.trouble:
-        return decision._replace(rolls_back=facts.trouble.why)
+    if facts.eligibility_problem:
+        return decision._replace(rolls_back=facts.eligibility_problem.why)
     if state.mode is not Mode.RUNNING:  # the service was moved, stopped or pinned for an unrelated reason
         return decision._replace(keeps_change=True)
     is_healthy = facts.job.health is None or facts.checks.is_passing
-    if decision.showing.phase is not Phase.UP or not is_healthy:
+    if decision.status.phase is not Phase.UP or not is_healthy:
         return decision
     up_s = min(facts.members.now_s - state.readiness.up_since_s, facts.now_s - change.since_s)
     if up_s < STEADY_S:

@@ -28,10 +28,10 @@ RULES: dict[Mode, Callable[[RuleState, Facts], Decision | Transition]] = {
 
 def decide(state: RuleState, facts: Facts) -> Decision:
     """Follow the transitions to the mode that fits the facts, and return its decision."""
-    remarks: list[LogLine] = []
-    result = RULES[state.mode](idle.after_start_by_person(state, facts), facts)
+    log_lines: list[LogLine] = []
+    result = RULES[state.mode](idle.after_manual_start(state, facts), facts)
     while isinstance(result, Transition):
-        remarks += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.remarks]
+        log_lines += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.log_lines]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
-    decision = result._replace(remarks=(*remarks, *result.remarks))
+    decision = result._replace(log_lines=(*log_lines, *result.log_lines))
     return request_rules.answered_in_time(changes.with_verdict(decision, facts), facts)

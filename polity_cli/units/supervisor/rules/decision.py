@@ -39,7 +39,7 @@ class Stopping(NamedTuple):
     kill_at_s: float = inf
     may_last: bool = False
     """Whether `BackgroundTask.EXTEND_STOP` may postpone the kill."""
-    is_sick: bool = False
+    is_unhealthy: bool = False
     """Whether a failing stop command is tolerated, because the health checks had already failed."""
     is_excused: bool = False
     """Whether a failure does not count as a failed start."""
@@ -146,7 +146,7 @@ class LogLine(NamedTuple):
 
 class Decision(NamedTuple):
     state: RuleState
-    showing: SupervisorStatus
+    status: SupervisorStatus
     timers: Timers
     members: ResourceRequest = ResourceRequest()
     tasks: tuple[BackgroundTask, ...] = ()
@@ -155,7 +155,7 @@ class Decision(NamedTuple):
     """Whether to execute the new program of the pending reload now."""
     answer: str | None = None
     """The reply to the pending request: an error, "" for success, or None to keep it pending."""
-    remarks: tuple[LogLine, ...] = ()
+    log_lines: tuple[LogLine, ...] = ()
     wake_s: float = inf
     """When to decide again if no event occurs first."""
     rolls_back: str = ""
@@ -175,4 +175,4 @@ class Transition(NamedTuple):
     mode: Mode
     state: RuleState
     why: str
-    remarks: tuple[LogLine, ...] = ()
+    log_lines: tuple[LogLine, ...] = ()

@@ -74,8 +74,8 @@ def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_STAR
 
 def fail(state: RuleState, facts: Facts, why: str, failed_units: frozenset[str] = frozenset()) -> Transition:
     role, _ = facts.leases
-    remark = LogLine(ERROR, f"{role.tenure.holder} is releasing {role.text}: {why}")
-    return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, remark, failed_units=failed_units)
+    log_line = LogLine(ERROR, f"{role.tenure.holder} is releasing {role.text}: {why}")
+    return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, log_line, failed_units=failed_units)
 
 
 def stop_work(
@@ -83,7 +83,7 @@ def stop_work(
     facts: Facts,
     ended: Ended,
     why: str,
-    *remarks: LogLine,
+    *log_lines: LogLine,
     failed_units: frozenset[str] = frozenset(),
 ) -> Transition:
     """Begin to stop the service, which ends the term.
@@ -102,8 +102,8 @@ def stop_work(
         began_s=facts.now_s,
         kill_at_s=facts.now_s + facts.definition.wait_limit_s if has_own_time else role.covered_until_s,
         may_last=not has_own_time and (has_only_follower_failed or not ended.unhealthy),
-        is_sick=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
-        is_excused=was_steady or bool(facts.trouble and facts.trouble.is_excused),
+        is_unhealthy=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
+        is_excused=was_steady or bool(facts.eligibility_problem and facts.eligibility_problem.is_excused),
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_DEFINITION,
         is_planned=bool(facts.role.unhealthy) and snapshot is not None and snapshot.has_planned_stop,
@@ -113,7 +113,7 @@ def stop_work(
         state.progress if state.mode is Mode.RUNNING else StartProgress()
     )  # stops are not tracked while pinned
     state = state._replace(stopping=stopping, progress=progress)
-    return Transition(Mode.STOPPING, state, f"stops the service, because {why}", remarks)
+    return Transition(Mode.STOPPING, state, f"stops the service, because {why}", log_lines)
 
 
 def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
@@ -159,10 +159,10 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.ENDED, state, "keeps the work lock, because a resource may still be active")
     text = f"blocked: {stop.left}"
     if stop.is_unchecked:
-        showing = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
+        status = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
     else:
-        showing = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
-    decision = _pressing(state, facts, showing).with_task(BackgroundTask.NOTE_UNFIT)
+        status = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
+    decision = _pressing(state, facts, status).with_task(BackgroundTask.NOTE_UNFIT)
     if facts.role.lease is not None and not facts.role.is_dropped:  # a held role would look healthy
         decision = decision.with_task(BackgroundTask.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
@@ -183,7 +183,7 @@ def _gone(state: RuleState) -> Transition:
     return Transition(Mode.RELEASING, state, "releases its unpinned locks, because no resource is active")
 
 
-def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
+def _pressing(state: RuleState, facts: Facts, status: SupervisorStatus) -> Decision:
     """Continue a stop: keep the lock, stop all units at once halfway to the limit, and kill at the limit."""
     now_s = facts.now_s
     lock = facts.lock.lease
@@ -196,11 +196,11 @@ def _pressing(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Deci
     hurries = now_s >= hurry_at_s or facts.must_end  # at a shutdown, mounts wait for this process
     decision = Decision(
         state,
-        showing,
+        status,
         deadlines.during_stop(lock, kill_at_s, now_s),
         ResourceRequest(
             ResourceGoal.STOP,
-            is_sick=state.stopping.is_sick,
+            is_unhealthy=state.stopping.is_unhealthy,
             hurries=hurries,
             kills=now_s >= kill_at_s,
             default_timeout_s=_default_timeout_s(state, facts),
@@ -236,10 +236,10 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(
             Mode.HANDING_OVER, state, "keeps the role, because the service restarts with its new definition"
         )
-    showing = SupervisorStatus(f"has stopped {facts.definition.text}", _phase(state, facts))
+    status = SupervisorStatus(f"has stopped {facts.definition.text}", _phase(state, facts))
     if facts.lock.failures:
-        showing = showing._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
-    resting = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
+        status = status._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
+    resting = Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR))
     if decision := _releasing_role(resting, facts):
         is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
         return request_rules.without_work(decision, facts) if is_stalled else decision
@@ -258,9 +258,9 @@ def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(
             Mode.RELEASING, state, "releases the role, because it cannot pass it to the new supervisor"
         )
-    showing = SupervisorStatus(f"has stopped {facts.definition.text}", Phase.STOPPING)
+    status = SupervisorStatus(f"has stopped {facts.definition.text}", Phase.STOPPING)
     return request_rules.without_work(
-        Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL)), facts
+        Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR)), facts
     )
 
 
@@ -278,7 +278,7 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.ENDED, state, "exits, because it was asked to")
     decision = releasing_role or resting
     if facts.role.lease is not None:
-        return decision._replace(showing=SupervisorStatus(text, Phase.STOPPING))
+        return decision._replace(status=SupervisorStatus(text, Phase.STOPPING))
     if facts.pending is None:
         return decision
     return decision._replace(answer="" if isinstance(facts.pending.order, Unmanage) else why)

@@ -132,7 +132,7 @@ class Facts(NamedTuple):
     busy: Collection[BackgroundTask]
     passed_s: float
     """See `Readiness`."""
-    trouble: EligibilityProblem | None
+    eligibility_problem: EligibilityProblem | None
     adoption: AdoptionFacts | None
     pending: OrderFacts | None
     checks: CheckFacts
@@ -148,4 +148,4 @@ class Facts(NamedTuple):
 
     @property
     def stray(self) -> str:
-        return self.members.patrol.stray if self.members.patrol else ""
+        return self.members.standby_snapshot.stray if self.members.standby_snapshot else ""

@@ -23,10 +23,10 @@ from polity_cli.units.supervisor.rules.facts import Facts
 from polity_cli.wire.report import Phase
 
 
-def after_start_by_person(state: RuleState, facts: Facts) -> RuleState:
+def after_manual_start(state: RuleState, facts: Facts) -> RuleState:
     """Forget an operator's stop once anything has tried to start one of the services."""
-    patrol = facts.members.patrol
-    if patrol is not None and 0 < state.stopped_s < patrol.tried_s:
+    standby_snapshot = facts.members.standby_snapshot
+    if standby_snapshot is not None and 0 < state.stopped_s < standby_snapshot.tried_s:
         return state._replace(stopped_s=0.0)
     return state
 
@@ -40,19 +40,21 @@ def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
     text = f"{facts.definition.text} was stopped, so this node does not stand by {until}"
     warn_at_s = state.since_s + RETRY_S  # a shutdown needs no warning
     if facts.now_s < warn_at_s:
-        decision = _patrolling(state, facts, SupervisorStatus(text, Phase.STOPPED)).waking_by(warn_at_s)
+        decision = _monitoring(state, facts, SupervisorStatus(text, Phase.STOPPED)).waking_by(warn_at_s)
     else:
-        decision = _patrolling(state, facts, SupervisorStatus(text, Phase.STOPPED, level=WARNING))
+        decision = _monitoring(state, facts, SupervisorStatus(text, Phase.STOPPED, level=WARNING))
     return request_rules.without_work(decision, facts)
 
 
 def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
     if transition := _end_or_clear(state, facts):
         return transition
-    if trouble := facts.trouble:
-        text = f"does not stand by: {trouble.why}; {trouble.hint}"
-        showing = SupervisorStatus(text, Phase.UNFIT, trouble.why, WARNING, note=trouble.why)
-        decision = _patrolling(state, facts, showing).with_task(BackgroundTask.NOTE_UNFIT)
+    if eligibility_problem := facts.eligibility_problem:
+        text = f"does not stand by: {eligibility_problem.why}; {eligibility_problem.hint}"
+        status = SupervisorStatus(
+            text, Phase.UNFIT, eligibility_problem.why, WARNING, note=eligibility_problem.why
+        )
+        decision = _monitoring(state, facts, status).with_task(BackgroundTask.NOTE_UNFIT)
     elif BackgroundTask.NOTE_UNFIT in facts.busy:
         return Transition(
             Mode.RELEASING, state, "withdraws its `unfit` note, because the node is eligible again"
@@ -74,7 +76,7 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
     if why := _why_withdraw(facts):
         return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
     text = facts.role.news or f"requests the role {facts.job.role}"
-    return _patrolling(state, facts, SupervisorStatus(text)).with_task(BackgroundTask.STAND)
+    return _monitoring(state, facts, SupervisorStatus(text)).with_task(BackgroundTask.STAND)
 
 
 def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -83,9 +85,9 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if facts.must_end or facts.adoption.obstacle:
         return Transition(Mode.WITHDRAWING, state, "abandons the adoption", _on_adoption(facts))
-    showing = SupervisorStatus(f"adopts {facts.definition.text}")
-    decision = Decision(state, showing, Timers(), tasks=(BackgroundTask.CHECK_ADOPTION,))
-    is_ready = facts.adoption.is_checked and not facts.trouble
+    status = SupervisorStatus(f"adopts {facts.definition.text}")
+    decision = Decision(state, status, Timers(), tasks=(BackgroundTask.CHECK_ADOPTION,))
+    is_ready = facts.adoption.is_checked and not facts.eligibility_problem
     return decision.with_task(BackgroundTask.STAND) if is_ready else decision
 
 
@@ -103,25 +105,25 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.must_end:
         return ending.clear(state, facts, "the supervisor is exiting", ending.ASKED)
     if facts.adoption and facts.adoption.obstacle:
-        return ending.clear(state, facts, "it cannot adopt")._replace(remarks=_on_adoption(facts))
-    if why := facts.stray or (facts.trouble and facts.trouble.why):
+        return ending.clear(state, facts, "it cannot adopt")._replace(log_lines=_on_adoption(facts))
+    if why := facts.stray or (facts.eligibility_problem and facts.eligibility_problem.why):
         return ending.clear(state, facts, why)
     if request_rules.loses_seat(facts):
         return ending.clear(state, facts, "--max is lower", ending.FOR_NEW_DEFINITION)
     if facts.lock.lease is not None:
         return working.begin(state, facts)
-    showing = SupervisorStatus(f"holds {role.text}, and waits for the work lock", Phase.STARTING)
+    status = SupervisorStatus(f"holds {role.text}, and waits for the work lock", Phase.STARTING)
     if facts.lock.news:
-        showing = SupervisorStatus(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
+        status = SupervisorStatus(f"holds {role.text}, but {facts.lock.news}", Phase.STARTING, level=INFO)
     if facts.adoption:
         tasks = (BackgroundTask.TAKE_LOCK, BackgroundTask.CHECK_ADOPTION)
-        return Decision(state, showing, Timers(), tasks=tasks, wake_s=role.deadline_s)
-    decision = _patrolling(state, facts, showing).with_task(BackgroundTask.TAKE_LOCK)
+        return Decision(state, status, Timers(), tasks=tasks, wake_s=role.deadline_s)
+    decision = _monitoring(state, facts, status).with_task(BackgroundTask.TAKE_LOCK)
     return request_rules.without_work(decision.waking_by(role.deadline_s), facts)
 
 
-def _patrolling(state: RuleState, facts: Facts, showing: SupervisorStatus) -> Decision:
-    decision = Decision(state, showing, NO_TIMERS, ResourceRequest(ResourceGoal.PATROL))
+def _monitoring(state: RuleState, facts: Facts, status: SupervisorStatus) -> Decision:
+    decision = Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR))
     if facts.lock.lacks_polity:
         return decision.with_task(BackgroundTask.AWAIT_POLITY)
     return decision.with_task(BackgroundTask.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
@@ -144,8 +146,8 @@ def _why_clear(facts: Facts) -> str:
 def _why_withdraw(facts: Facts) -> str:
     if facts.must_end:
         return "the supervisor is exiting"
-    if facts.trouble:
-        return facts.trouble.why
+    if facts.eligibility_problem:
+        return facts.eligibility_problem.why
     if facts.pending and not facts.role.has_won:
         return "a request is pending"
     return _why_clear(facts)

@@ -23,7 +23,7 @@ def answered_in_time(decision: Decision, facts: Facts) -> Decision:
         return decision._replace(answer="")
     if facts.now_s < facts.pending.since_s + WAIT_LIMIT_S:
         return decision.waking_by(facts.pending.since_s + WAIT_LIMIT_S)
-    return decision._replace(answer=f"the supervisor is busy: it {decision.showing.text}")
+    return decision._replace(answer=f"the supervisor is busy: it {decision.status.text}")
 
 
 def without_work(decision: Decision, facts: Facts) -> Decision:

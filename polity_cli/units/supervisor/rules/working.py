@@ -39,17 +39,17 @@ def begin(state: RuleState, facts: Facts) -> Transition:
     role, lock = facts.leases
     now_s = facts.members.now_s
     progress = state.progress if facts.adoption else StartProgress.all_due(facts.definition.units, now_s)
-    deed = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
+    action = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
     progress = progress._replace(is_preparing_pin=lock.tenure.is_pinned and not facts.adoption)
     if disk_pins.is_disk_pin(lock.tenure):
-        deed = "only mounts its disk, because it is pinned"
+        action = "only mounts its disk, because it is pinned"
         for unit in facts.definition.disk_layers:
             progress = progress.marked(unit, Stage.WANTED, now_s)
     return Transition(
         Mode.PINNED if lock.tenure.is_pinned else Mode.RUNNING,
         RuleState(state.mode, facts.now_s, progress, Readiness(changed_s=now_s)),
         f"may start, because it has the work lock (term {lock.tenure.term})",
-        (LogLine(INFO, f"{role.tenure.holder} holds {role.text}, and {deed}"),),
+        (LogLine(INFO, f"{role.tenure.holder} holds {role.text}, and {action}"),),
     )
 
 
@@ -66,12 +66,12 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         return transition
     if facts.role.unhealthy and not rollback_cause:
         return ending.fail(state, facts, facts.role.unhealthy)
-    if facts.trouble:
-        return ending.fail(state, facts, facts.trouble.why)
+    if facts.eligibility_problem:
+        return ending.fail(state, facts, facts.eligibility_problem.why)
     if lock.tenure.is_pinned:
         why = "suspends its deadline, because a quorum has confirmed the pin"
-        remarks = (LogLine(INFO, f"{role.name} is pinned"),)
-        return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, remarks)
+        log_lines = (LogLine(INFO, f"{role.name} is pinned"),)
+        return Transition(Mode.PINNED, state._replace(stopped_s=0.0), why, log_lines)
     if step.end is not None and step.end.ending is UnitEnding.STOPPED:
         return ending.stop_work(state, facts, ending.ASKED, "an operator stopped a unit")
     if step.end is not None:
@@ -93,7 +93,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     snapshot = facts.members.snapshot
     if snapshot is not None and starts.is_stopped_for_job(step.progress, snapshot):
         decision = decision._replace(
-            checking=None, showing=decision.showing._replace(is_down=snapshot.is_stopped)
+            checking=None, status=decision.status._replace(is_down=snapshot.is_stopped)
         )
     if not lacks_lease:
         return _obeying(decision, facts)
@@ -114,8 +114,8 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         )
     elif state.suspends_pause or (role.other_tenure and role.other_tenure.is_paused):
         # This stop needs no deadline, because the lock still cannot expire.
-        remark = LogLine(INFO, f"{role.name} is no longer pinned, and is paused again")
-        return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", remark)
+        log_line = LogLine(INFO, f"{role.name} is no longer pinned, and is paused again")
+        return ending.stop_work(state, facts, ending.FOR_PAUSE, "the role is paused", log_line)
     timers = deadlines.under_pin(lock, facts.now_s)
     if _may_unpin(role, lock):
         timers = timers._replace(fence_s=lock.deadline_s)
@@ -178,9 +178,9 @@ def _working(
     are_timers_set = facts.timers.in_force == timers
     has_permit = members.goal is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
-    showing = _showing(state._replace(progress=step.progress), readiness, facts)
+    status = _status(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s
-    if showing.phase is Phase.UP:
+    if status.phase is Phase.UP:
         readiness = readiness._replace(up_since_s=min(readiness.up_since_s, members.now_s))
     state = state._replace(progress=step.progress, readiness=readiness)
     if is_settled and are_timers_set and (members.is_current or members.is_silent):
@@ -188,11 +188,11 @@ def _working(
     since_s = min((mark.since_s for mark in step.progress.marks.values()), default=0.0)
     decision = Decision(
         state,
-        showing,
+        status,
         timers,
         members=step.request._replace(since_s=since_s) if has_permit else ResourceRequest(),
         checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
-        remarks=(LogLine(WARNING, step.warning),) if step.warning else (),
+        log_lines=(LogLine(WARNING, step.warning),) if step.warning else (),
     )
     if has_restarted or (state.lock_term != lock.tenure.term and facts.timers.wanted != timers):
         return decision.waking_by(facts.now_s)
@@ -224,7 +224,7 @@ def _checking(readiness: Readiness, facts: Facts) -> HealthCheckPlan:
     return HealthCheckPlan(readiness.changed_s, has_passed, may_count, probes)
 
 
-def _showing(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorStatus:
+def _status(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorStatus:
     role, _ = facts.leases
     snapshot = facts.members.snapshot
     text = f"runs {facts.definition.text} for {role.text}"
@@ -298,5 +298,5 @@ def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
         return Transition(
             Mode.LET_GO, state._replace(stopping=stopping), f"stops managing the units, because {cause}"
         )
-    remark = LogLine(INFO, f"stopping {facts.definition.text}, because {cause}")
-    return ending.stop_work(state, facts, ending.FOR_NEW_DEFINITION, cause, remark)
+    log_line = LogLine(INFO, f"stopping {facts.definition.text}, because {cause}")
+    return ending.stop_work(state, facts, ending.FOR_NEW_DEFINITION, cause, log_line)

@@ -53,7 +53,7 @@ class Removal(Enum):
 
 
 _TROUBLES = {
-    Deed.SICKEN: ("is_sick", True),
+    Deed.SICKEN: ("is_unhealthy", True),
     Deed.FAIL_STARTS: ("fails_to_start", True),
     Deed.HANG_STARTS: ("start_s", inf),
     Deed.HANG_STOPS: ("stop_s", inf),

@@ -143,7 +143,7 @@ class Program:
                 client=client,
                 load_settings=lambda: settings,
                 group=Group(machine.service, machine.definition, self.waker.wake),
-                upkeep=ServiceInspector(),
+                inspector=ServiceInspector(),
                 fences=fences_of(machine.service) | {Fence.WATCHDOG: WatchdogFence(machine.watchdog)},
                 control=self._control,
                 waker=self.waker,

@@ -34,7 +34,7 @@ class Habits(NamedTuple):
         unit.fails_to_start = False
         if not isinstance(unit, Mount):
             unit.warm_up_s = self.warm_up_s
-            unit.is_sick = False
+            unit.is_unhealthy = False
 
 
 def is_present(unit):

@@ -3,13 +3,13 @@
 import errno
 from unittest.mock import Mock
 
-from polity_cli.units.supervisor.fitness import EligibilityChecker
+from polity_cli.units.supervisor.eligibility import EligibilityChecker
 
 
 def test_an_error_of_netlink_makes_a_standby_unfit_only_while_it_lasts():
     node = Mock()
     node.fence.timeout_s.return_value = 0
     node.group.addresses.check_interfaces.side_effect = [OSError(errno.ENOBUFS, "No buffer space"), None]
-    fitness = EligibilityChecker(node, Mock(trouble=lambda: None))
+    fitness = EligibilityChecker(node, Mock(eligibility_problem=lambda: None))
     assert "No buffer space" in fitness.check(is_adopting=False).why
     assert fitness.check(is_adopting=False) is None

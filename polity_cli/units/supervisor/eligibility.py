@@ -36,15 +36,15 @@ class EligibilityChecker:
         """Return the fence's timeout if the node is eligible, and otherwise the problem."""
         try:
             if not only_fence:
-                self._node.upkeep.check_fit()
+                self._node.inspector.check_fit()
                 self._node.group.addresses.check_interfaces()
-                if trouble := self._storage.trouble():
-                    return trouble
+                if eligibility_problem := self._storage.eligibility_problem():
+                    return eligibility_problem
             return self._node.fence.timeout_s()
         except (Unfit, OSError) as error:
-            return trouble_of(error)
+            return problem_of(error)
 
 
-def trouble_of(error: Unfit | OSError) -> EligibilityProblem:
+def problem_of(error: Unfit | OSError) -> EligibilityProblem:
     hint = error.hint if isinstance(error, Unfit) else "run `polity doctor`"
     return EligibilityProblem(str(error), hint, is_excused=isinstance(error, NoInterface))

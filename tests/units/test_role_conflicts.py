@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.errors import BadInput
 from polity_cli.status.setup_problems import find_setup_problems
-from polity_cli.units.setup import rivals
+from polity_cli.units.setup import role_conflicts
 from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem, managed_services_by_role
 from polity_cli.wire.report import NodeReport, WorkReport
 
@@ -23,7 +23,7 @@ def reports(*works):
 
 def added(own, *others, known=()):
     try:
-        warnings = list(rivals.check_members(own, managed_services_by_role(reports(*others)), known))
+        warnings = list(role_conflicts.check_members(own, managed_services_by_role(reports(*others)), known))
     except BadInput:
         return "refused"
     return "warned" if warnings else "accepted"
@@ -75,7 +75,7 @@ def test_only_two_roles_without_a_fence_may_share_a_file_system():
 def test_a_share_gets_no_hint_on_uuids(own, other):
     with pytest.raises(BadInput) as refusal:
         list(
-            rivals.check_members(
+            role_conflicts.check_members(
                 service("pg", own), managed_services_by_role(reports(service("db", other))), ()
             )
         )
@@ -97,7 +97,7 @@ def test_a_job_and_a_service_with_one_role():
     assert shown(job, service("shop", "shop.service")) == "error:hidden_job"
     assert shown(job, service("web", "shop.service")) == ""
     with pytest.raises(BadInput, match="role of a job"):
-        rivals.check_no_job("shop", {}, is_recorded_as_job=True)
+        role_conflicts.check_no_job("shop", {}, is_recorded_as_job=True)
 
 
 def test_each_flaw_shows_once_even_with_an_unknown_effect():
