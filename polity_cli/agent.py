@@ -42,7 +42,7 @@ from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.left_over import AbandonedRoles, release_abandoned
+from polity_cli.run.abandoned_roles import AbandonedRoles, release_abandoned
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change

@@ -466,18 +466,18 @@ class Polity:
         )
 
         def transfer(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            work = Transfer(request)
+            operation = Transfer(request)
             report = partial(self.log.info, "waiting: %s")
             retry_loop = RetryLoop(
                 partial(self._session, session.stop), deadline, session.stop, report, retry=wait
             )
             if wait_for_jobs:
-                outcome = work.attempt_after_jobs(retry_loop, name)
+                outcome = operation.attempt_after_jobs(retry_loop, name)
             else:
-                outcome = work.attempt(session, name, deadline=deadline, retry=wait)
-            self._warn(work.warnings)
+                outcome = operation.attempt(session, name, deadline=deadline, retry=wait)
+            self._warn(operation.warnings)
             if until_up and outcome.verdict in (Verdict.TRANSFERRED, Verdict.HELD):
-                self._warn([work.await_service(retry_loop, outcome).doubt])
+                self._warn([operation.await_service(retry_loop, outcome).doubt])
             return outcome
 
         return self._start(Purpose.TRANSFER, transfer, role, timeout_s)
@@ -580,12 +580,12 @@ class Polity:
         Raises:
             StillWorking: The drain did not finish in time.
         """
-        work = Drain(node, user_reason(reason), force=force)
+        operation = Drain(node, user_reason(reason), force=force)
         if keep is not None:
-            work.kept = keep.role, keep.term
-        work.run(self._retry_loop(timeout_s))
-        self._warn(work.doubts)
-        return work.moved
+            operation.kept = keep.role, keep.term
+        operation.run(self._retry_loop(timeout_s))
+        self._warn(operation.doubts)
+        return operation.moved
 
     def undrain(
         self, node: str | None = None, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S
@@ -611,9 +611,9 @@ class Polity:
             RoleUnfilled: The role has never been held.
             StillWorking: The service or job did not stop in time.
         """
-        work = Pause(role, 1, user_reason(reason), force=force)
-        work.run(self._retry_loop(timeout_s))
-        self._warn(work.warnings)
+        operation = Pause(role, 1, user_reason(reason), force=force)
+        operation.run(self._retry_loop(timeout_s))
+        self._warn(operation.warnings)
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
         """Resume a paused role, and return whether it was paused.

@@ -154,7 +154,7 @@ class _Gate:
         self._fd: int | None = None
         self._rank = 0
         self._is_inside = False
-        self._sign = _Heartbeat()
+        self._heartbeat = _Heartbeat()
         self._came_s = self._sign_seen_s = monotonic()
 
     def enqueue(self, rank_s: float) -> None:
@@ -190,8 +190,8 @@ class _Gate:
 
     def replace_if_stalled(self) -> None:
         """Replace the file if the admitted command has stalled, and queue in the new one. Raises OSError."""
-        if (sign := self.sign()) != self._sign or not self.has_others():
-            self._sign = sign
+        if (heartbeat := self.sign()) != self._heartbeat or not self.has_others():
+            self._heartbeat = heartbeat
             self._sign_seen_s = monotonic()
         fd = self._file()
         if os.fstat(fd).st_nlink and monotonic() > self._sign_seen_s + _STALLED_S:
@@ -249,17 +249,21 @@ class _Precedence:
         self._holders = holders
         self._came_s = self._candidate_s = monotonic()
         self._behind_s = -inf
-        self._first_sign = self._holders_sign = _Heartbeat()
+        self._first_heartbeat = self._holders_sign = _Heartbeat()
 
     def must_yield(self) -> bool:
         """Whether the candidate must let the holders go first. Call this at each poll. Raises OSError."""
         now_s = monotonic()
-        if (sign := self._first.sign()) != self._first_sign and sign.is_candidate:
-            self._first_sign = sign
+        if (heartbeat := self._first.sign()) != self._first_heartbeat and heartbeat.is_candidate:
+            self._first_heartbeat = heartbeat
             self._candidate_s = now_s
         is_busy = self._holders.has_others()
-        if is_busy and (sign := self._holders.sign()) != self._holders_sign and sign.stay_s > _BEHIND_S:
-            self._holders_sign = sign
+        if (
+            is_busy
+            and (heartbeat := self._holders.sign()) != self._holders_sign
+            and heartbeat.stay_s > _BEHIND_S
+        ):
+            self._holders_sign = heartbeat
             self._behind_s = now_s
         # Between two slow renewals the gate is empty for a moment.
         since_s = max(self._behind_s, self._came_s if is_busy else -inf)

@@ -337,14 +337,14 @@ def _complete(
     """
     node, page = first
     assert isinstance(page, m.Page)
-    learning = RecordFetch(page.attempt, page.digest)
+    record_fetch = RecordFetch(page.attempt, page.digest)
     sources = {node}
     try:
-        learned = learning.take(page, electorate_codec)
+        learned = record_fetch.take(page, electorate_codec)
         while isinstance(learned, RecordFetch) and learned.pages:
-            learning = learned._replace(attempt=voters.rng.id())
-            for other, reply in voters.answers(learning.message, deadline, lambda asks: asks >= 3):
-                learned = None if other in unreadable else learning.take(reply, electorate_codec)
+            record_fetch = learned._replace(attempt=voters.rng.id())
+            for other, reply in voters.answers(record_fetch.message, deadline, lambda asks: asks >= 3):
+                learned = None if other in unreadable else record_fetch.take(reply, electorate_codec)
                 if learned is not None:
                     sources.add(other)
                     break

@@ -90,7 +90,7 @@ class Reaction(NamedTuple):
 
 
 def receive(
-    me: VoterIdentity,
+    identity: VoterIdentity,
     register: Register,
     message: RoleQuery | Announce,
     held: Collection[bytes] = (),
@@ -101,24 +101,32 @@ def receive(
     `held` matters only for the membership register: the digests of the proposed next records that the voter
     has stored completely. `promised` matters only for roles: the promise in the membership register.
     """
-    reason = _refusal(me, register, message, held)
+    reason = _refusal(identity, register, message, held)
     if isinstance(message, Announce):
         if reason:
             return Reaction(register, None)
-        if me.epoch > 1 and register.tenure.is_unused and not message.tenure.is_unused:
+        if identity.epoch > 1 and register.tenure.is_unused and not message.tenure.is_unused:
             # Otherwise a late announcement of an old holder would release the voter from this promise.
             register = _promise(register, promised)
         return Reaction(_announce(register, message), None)
     if reason:
-        refusal = Refusal(message.attempt, me.voter, me.polity, me.epoch, me.digest, reason, me.serial)
+        refusal = Refusal(
+            message.attempt,
+            identity.voter,
+            identity.polity,
+            identity.epoch,
+            identity.digest,
+            reason,
+            identity.serial,
+        )
         return Reaction(register, refusal)
-    if me.epoch > 1 and register.tenure.is_unused and not isinstance(message, Read):
+    if identity.epoch > 1 and register.tenure.is_unused and not isinstance(message, Read):
         register = _promise(register, promised)
     match message:
         case Prepare(ballot=ballot):
             register = _promise(register, ballot)
         case Accept(ballot=ballot, tenure=tenure):
-            if message.role == ELECTORATE and not is_joint_epoch(me.epoch):
+            if message.role == ELECTORATE and not is_joint_epoch(identity.epoch):
                 # If an earlier version entered this epoch, the only copy of the horizon is in the tenure that
                 # this accept overwrites.
                 register = horizon.entered(register)
@@ -128,7 +136,10 @@ def receive(
         case Read():
             pass
     shown = horizon.entered(register) if message.role == ELECTORATE else register
-    return Reaction(register, State(message.attempt, me.voter, me.polity, me.epoch, *shown, me.serial))
+    return Reaction(
+        register,
+        State(message.attempt, identity.voter, identity.polity, identity.epoch, *shown, identity.serial),
+    )
 
 
 def is_no(reply: State | Register, base: Ballot, ballot: Ballot) -> bool:
@@ -141,16 +152,16 @@ def is_no(reply: State | Register, base: Ballot, ballot: Ballot) -> bool:
 
 
 def _refusal(
-    me: VoterIdentity, register: Register, message: RoleQuery | Announce, held: Collection[bytes]
+    identity: VoterIdentity, register: Register, message: RoleQuery | Announce, held: Collection[bytes]
 ) -> int:
     """The reason to refuse the message, or 0."""
-    if message.polity != me.polity:
-        if me.polity == NO_POLITY:
+    if message.polity != identity.polity:
+        if identity.polity == NO_POLITY:
             return UNFOUNDED
         return FOUNDED if message.polity == NO_POLITY else OTHER_POLITY
-    if message.epoch != me.epoch:
-        return OLD_EPOCH if message.epoch < me.epoch else BEHIND
-    if me.polity == NO_POLITY and message.role != ELECTORATE:
+    if message.epoch != identity.epoch:
+        return OLD_EPOCH if message.epoch < identity.epoch else BEHIND
+    if identity.polity == NO_POLITY and message.role != ELECTORATE:
         return UNFOUNDED
     if isinstance(message, Read):
         return 0
@@ -158,11 +169,11 @@ def _refusal(
         return UNUSABLE
     match message:
         case Accept(ballot=ballot, tenure=tenure) if message.role == ELECTORATE:
-            if ballot.is_fast or tenure.holder is None or tenure.term != me.epoch + 1:
+            if ballot.is_fast or tenure.holder is None or tenure.term != identity.epoch + 1:
                 return UNUSABLE
-            if len(tenure.after) not in ((0, 2 * ID_BYTES) if is_joint_epoch(me.epoch) else (0,)):
+            if len(tenure.after) not in ((0, 2 * ID_BYTES) if is_joint_epoch(identity.epoch) else (0,)):
                 return UNUSABLE
-            if is_joint_epoch(me.epoch) and not (
+            if is_joint_epoch(identity.epoch) and not (
                 horizon.accepted(register) <= horizon.unpacked(tenure.after) < ballot
             ):
                 return UNUSABLE
@@ -174,7 +185,7 @@ def _refusal(
             fills = not tenure.is_vacant and tenure.vacancy_before() == vacancy
             if (
                 message.role == ELECTORATE
-                or is_joint_epoch(me.epoch)
+                or is_joint_epoch(identity.epoch)
                 or base.is_fast
                 or ballot.is_fast
                 or ballot <= base.fast
@@ -211,7 +222,7 @@ def _announce(register: Register, message: Announce) -> Register:
     return _accept(register, message.ballot, message.tenure)
 
 
-def on_entering(me: VoterIdentity, epoch: int, register: Register) -> Register:
+def on_entering(identity: VoterIdentity, epoch: int, register: Register) -> Register:
     """The register of a role after the voter has entered the record of `epoch`.
 
     A fast vote counts in the epoch in which it was cast, and in the joint epoch that follows, where the old
@@ -219,18 +230,18 @@ def on_entering(me: VoterIdentity, epoch: int, register: Register) -> Register:
     ballot. In any other epoch the voter withdraws the vote, and the register shows again the vacancy that the
     vote was to fill. Otherwise the vote might complete a fast quorum of a different set of voters.
     """
-    is_next_joint_epoch = is_joint_epoch(epoch) and epoch == me.epoch + 1
+    is_next_joint_epoch = is_joint_epoch(epoch) and epoch == identity.epoch + 1
     if not register.accepted.is_fast or is_next_joint_epoch:
         return register
     return register._replace(accepted=register.accepted.classic, tenure=register.tenure.vacancy_before())
 
 
-def may_enter(me: VoterIdentity, founding: Register, record: Electorate) -> bool:
+def may_enter(identity: VoterIdentity, founding: Register, record: Electorate) -> bool:
     """True if the voter may enter the chosen `record`. `founding` is the voter's membership register.
 
     A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it
     belongs to a cluster, such a voter enters only a record that lists it.
     """
-    if me.polity == NO_POLITY:
-        return founding.accepted == ZERO or record.node_of(me.voter) is not None
-    return record.polity == me.polity and record.epoch > me.epoch
+    if identity.polity == NO_POLITY:
+        return founding.accepted == ZERO or record.node_of(identity.voter) is not None
+    return record.polity == identity.polity and record.epoch > identity.epoch

@@ -99,7 +99,7 @@ class Bootstrap(NamedTuple):
     ballot: Ballot = ZERO
     promises: tuple[tuple[str, m.State], ...] = ()
     done_by: frozenset[str] = frozenset()
-    learning: epochs.RecordFetch | None = None
+    record_fetch: epochs.RecordFetch | None = None
     record: Electorate | None = None
     digest: bytes = b""
     offer: tuple[m.Offer, ...] = ()
@@ -230,8 +230,8 @@ def _messages(state: Bootstrap) -> tuple[m.Query, ...]:
         case BootstrapPhase.ROLL_CALL:
             return (m.Prepare(state.attempt, m.NO_POLITY, 0, ELECTORATE, state.ballot),)
         case BootstrapPhase.LEARN:
-            assert state.learning is not None
-            return (state.learning.message,)
+            assert state.record_fetch is not None
+            return (state.record_fetch.message,)
         case BootstrapPhase.ACCEPT:
             assert state.record is not None
             value = Tenure(1, state.digest.hex(), state.record.polity)
@@ -303,8 +303,8 @@ def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     ]
     for digest in accepted:
         if digest not in known:
-            learning = epochs.RecordFetch(state.attempt, digest)
-            return _enter(state._replace(learning=learning), BootstrapPhase.LEARN, now_s)
+            record_fetch = epochs.RecordFetch(state.attempt, digest)
+            return _enter(state._replace(record_fetch=record_fetch), BootstrapPhase.LEARN, now_s)
     answered = {promise.voter: promise for _, promise in state.promises}
     for digest in dict.fromkeys(accepted):
         record = known[digest]
@@ -335,12 +335,12 @@ def _accept(state: Bootstrap, now_s: float) -> Step[Bootstrap]:
 
 
 def _on_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step[Bootstrap]:
-    assert state.learning is not None
-    learned = state.learning.take(page, codec)
+    assert state.record_fetch is not None
+    learned = state.record_fetch.take(page, codec)
     if learned is None:
         return Step(state)
     if isinstance(learned, epochs.RecordFetch):
-        return _enter(state._replace(learning=learned), BootstrapPhase.LEARN, now_s)
+        return _enter(state._replace(record_fetch=learned), BootstrapPhase.LEARN, now_s)
     return _recover(state._replace(found=(*state.found, (page.digest, learned))), now_s, codec)
 
 

@@ -27,7 +27,7 @@ class FollowsEpochs(Running, Protocol):
     @property
     def attempt(self) -> bytes: ...
     @property
-    def learning(self) -> "RecordFetch | None": ...
+    def record_fetch(self) -> "RecordFetch | None": ...
     @property
     def fetches(self) -> int: ...
     def _replace(self, *args: Any, **fields: Any) -> Self: ...
@@ -109,11 +109,11 @@ def on_reply(
     electorate = state.electorate
     match reply:
         case m.Refusal(attempt=state.attempt, reason=m.OLD_EPOCH, polity=electorate.polity):
-            is_known = state.learning is not None and state.learning.digest == reply.digest
+            is_known = state.record_fetch is not None and state.record_fetch.digest == reply.digest
             if is_known or reply.epoch <= electorate.epoch:
                 return Step(state)
-            learning = RecordFetch(rng.id(), reply.digest)
-            return Step(state._replace(learning=learning), (learning.message,))
+            record_fetch = RecordFetch(rng.id(), reply.digest)
+            return Step(state._replace(record_fetch=record_fetch), (record_fetch.message,))
         case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if request is not None:
             # Offers go to all voters, so at most one is sent per wait: many voters could not keep up with an
             # offer for each of them.
@@ -121,17 +121,17 @@ def on_reply(
                 return Step(state)
             offered = offers(state.attempt, electorate, codec, chosen=True)
             return Step(state._replace(has_offered=True), (*offered, request), again=True)
-        case m.Page() if state.learning is not None:
+        case m.Page() if state.record_fetch is not None:
             try:
-                learned = state.learning.take(reply, codec)
+                learned = state.record_fetch.take(reply, codec)
             except ValueError:
                 # Probably the record of a newer version. The next refusal starts another fetch.
-                return Step(state._replace(learning=None))
+                return Step(state._replace(record_fetch=None))
             if learned is None:
                 return Step(state)
             if isinstance(learned, RecordFetch):
-                return Step(state._replace(learning=learned, fetches=0), (learned.message,))
-            state = state._replace(learning=None, fetches=0)
+                return Step(state._replace(record_fetch=learned, fetches=0), (learned.message,))
+            state = state._replace(record_fetch=None, fetches=0)
             if learned.polity != electorate.polity or learned.epoch <= electorate.epoch:
                 return Step(state)
             return enter(state._replace(has_offered=False), learned)
@@ -144,8 +144,8 @@ def fetch_again(state: FollowerT, until_s: float) -> Step[FollowerT] | None:
     The operation waits for the page until `until_s`, because the nodes that are silent in its old epoch may
     no longer be voters.
     """
-    if state.learning is None or state.fetches >= FETCHES:
+    if state.record_fetch is None or state.fetches >= FETCHES:
         return None
     state = state._replace(wake_at_s=until_s, fetches=state.fetches + 1)
-    assert state.learning is not None
-    return Step(state, (state.learning.message,), again=True)
+    assert state.record_fetch is not None
+    return Step(state, (state.record_fetch.message,), again=True)

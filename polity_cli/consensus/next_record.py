@@ -75,25 +75,27 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
     if known is not None:
         return _propose(change, known, now_s, codec)
     return enter(
-        change.with_proposal(learning=epochs.RecordFetch(rng.id(), digest)), Phase.LEARN, now_s, codec
+        change.with_proposal(record_fetch=epochs.RecordFetch(rng.id(), digest)), Phase.LEARN, now_s, codec
     )
 
 
 def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Handle a page of a record that a voter accepted earlier."""
-    learning = change.proposal.learning
-    assert learning is not None
+    record_fetch = change.proposal.record_fetch
+    assert record_fetch is not None
     try:
-        learned = learning.take(page, codec)
+        learned = record_fetch.take(page, codec)
     except ValueError:
         return back_off(change, now_s, rng)
     if learned is None:
         return Step(change)
     if isinstance(learned, epochs.RecordFetch):
-        return enter(change.with_proposal(learning=learned), Phase.LEARN, now_s, codec)
+        return enter(change.with_proposal(record_fetch=learned), Phase.LEARN, now_s, codec)
     if not change.electorate.is_followed_by(learned):
         return back_off(change, now_s, rng)
-    change = change.with_proposal(found=(*change.proposal.found, (learning.digest, learned)), learning=None)
+    change = change.with_proposal(
+        found=(*change.proposal.found, (record_fetch.digest, learned)), record_fetch=None
+    )
     return _propose(change, learned, now_s, codec)
 
 

@@ -156,7 +156,7 @@ class Proposer(NamedTuple):
     - `states` has the newest state of each voter that replied in this phase, sorted by voter.
     - `pending` is the lowest and the highest term of earlier attempts that may still take effect.
     - `unsettled` counts the reads that found no settled tenure.
-    - `has_offered`, `learning` and `fetches` belong to `epochs.py`.
+    - `has_offered`, `record_fetch` and `fetches` belong to `epochs.py`.
     """
 
     order: Order
@@ -181,7 +181,7 @@ class Proposer(NamedTuple):
     wake_at_s: float = 0.0
     outcome: Outcome | None = None
     has_offered: bool = False
-    learning: epochs.RecordFetch | None = None
+    record_fetch: epochs.RecordFetch | None = None
     fetches: int = 0
 
     @property
@@ -215,6 +215,6 @@ class Proposer(NamedTuple):
         return Progress(self.phase.value, len(answered), self.electorate.current.q, silent)
 
     def counts(self, node: str, reply: Reply) -> bool:
-        if self.learning is not None and reply.attempt == self.learning.attempt:
+        if self.record_fetch is not None and reply.attempt == self.record_fetch.attempt:
             return True
         return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node

@@ -169,7 +169,7 @@ def wake(
     op = op._replace(has_offered=False)
     if (fetch := epochs.fetch_again(op, now_s + op.pace.ask_again_s)) is not None:
         return fetch
-    op = op._replace(learning=None, fetches=0)
+    op = op._replace(record_fetch=None, fetches=0)
     if alive is not None:
         op = op._replace(alive=frozenset(alive))
     if op.phase is OperationPhase.YIELD:

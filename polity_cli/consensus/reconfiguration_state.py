@@ -122,7 +122,7 @@ class Proposal(NamedTuple):
     ballot: Ballot = ZERO
     attempts: int = 0
     states: tuple[tuple[bytes, m.State], ...] = ()
-    learning: epochs.RecordFetch | None = None
+    record_fetch: epochs.RecordFetch | None = None
     found: tuple[tuple[bytes, Electorate], ...] = ()
     record: Electorate | None = None
     digest: bytes = b""

@@ -23,8 +23,8 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
         case Phase.PREPARE:
             return (m.Prepare(*head, ELECTORATE, change.proposal.ballot),)
         case Phase.LEARN:
-            assert change.proposal.learning is not None
-            return (change.proposal.learning.message,)
+            assert change.proposal.record_fetch is not None
+            return (change.proposal.record_fetch.message,)
         case Phase.OFFER | Phase.ENTER:
             delta = _delta(change, codec) if change.asking.asks == 1 else None
             return _pages(change, codec) if delta is None else (delta,)

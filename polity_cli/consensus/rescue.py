@@ -103,8 +103,8 @@ def rescue(
     if known != ZERO:  # the terms of forgotten roles jump too
         above = horizon.at(known.round, horizon.term_of(known) + jump + jump % 2)
         founded = founded._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
-    me = VoterIdentity(voter, polity, electorate.epoch, digest)
-    return Rescue(me, electorate, data, ((ELECTORATE, founded), *decided.items()))
+    identity = VoterIdentity(voter, polity, electorate.epoch, digest)
+    return Rescue(identity, electorate, data, ((ELECTORATE, founded), *decided.items()))
 
 
 def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: int) -> Register:

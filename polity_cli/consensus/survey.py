@@ -42,7 +42,7 @@ class Survey(NamedTuple):
     asks: int = 0
     wake_at_s: float = 0.0
     has_offered: bool = False
-    learning: epochs.RecordFetch | None = None
+    record_fetch: epochs.RecordFetch | None = None
     fetches: int = 0
     outcome: SurveyOutcome | None = None
 
@@ -61,7 +61,7 @@ class Survey(NamedTuple):
         return Progress("answers", len(answered), self.electorate.current.q, silent)
 
     def counts(self, node: str, reply: m.Reply) -> bool:
-        if self.learning is not None and reply.attempt == self.learning.attempt:
+        if self.record_fetch is not None and reply.attempt == self.record_fetch.attempt:
             return True
         return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node
 
@@ -81,38 +81,44 @@ def start(
 
 
 def on_reply(
-    s: Survey, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
+    survey: Survey, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Step[Survey]:
     """Handle a node's reply."""
-    if not isinstance(reply, s.kind):
+    if not isinstance(reply, survey.kind):
         return epochs.on_reply(
-            s, node, reply, s.question, lambda s, newer: _enter_epoch(s, newer, now_s, rng), rng, codec
+            survey,
+            node,
+            reply,
+            survey.question,
+            lambda survey, newer: _enter_epoch(survey, newer, now_s, rng),
+            rng,
+            codec,
         )
-    if reply.attempt != s.attempt or s.electorate.node_of(reply.voter) != node:
-        return Step(s)
-    answers = dict(s.answers)
+    if reply.attempt != survey.attempt or survey.electorate.node_of(reply.voter) != node:
+        return Step(survey)
+    answers = dict(survey.answers)
     if reply.voter not in answers:  # other voters may reply soon
-        s = s._replace(wake_at_s=max(s.wake_at_s, now_s + s.pace.ask_again_s))
+        survey = survey._replace(wake_at_s=max(survey.wake_at_s, now_s + survey.pace.ask_again_s))
     answers[reply.voter] = reply
-    s = s._replace(answers=tuple(answers.items()))
-    return _done(s) if s.electorate.is_quorum(answers) else Step(s)
+    survey = survey._replace(answers=tuple(answers.items()))
+    return _done(survey) if survey.electorate.is_quorum(answers) else Step(survey)
 
 
 def wake(
-    s: Survey, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec | None = None
+    survey: Survey, now_s: float, rng: Randomness, alive: Collection[bytes] | None, codec: Codec | None = None
 ) -> Step[Survey]:
     """Resend the request, unless too few voters are alive."""
-    s = s._replace(has_offered=False, alive=s.alive if alive is None else frozenset(alive))
-    if (fetch := epochs.fetch_again(s, now_s + s.pace.ask_again_s)) is not None:
+    survey = survey._replace(has_offered=False, alive=survey.alive if alive is None else frozenset(alive))
+    if (fetch := epochs.fetch_again(survey, now_s + survey.pace.ask_again_s)) is not None:
         return fetch
-    if s.asks >= 2 and not s.electorate.is_quorum(s.alive):
-        return _done(s)
-    return _ask(s._replace(learning=None, fetches=0), now_s)
+    if survey.asks >= 2 and not survey.electorate.is_quorum(survey.alive):
+        return _done(survey)
+    return _ask(survey._replace(record_fetch=None, fetches=0), now_s)
 
 
-def give_up(s: Survey) -> Step[Survey]:
+def give_up(survey: Survey) -> Step[Survey]:
     """Stop the survey with the replies so far."""
-    return _done(s)
+    return _done(survey)
 
 
 def wait_factor(asks: int) -> int:
@@ -124,17 +130,17 @@ def wait_factor(asks: int) -> int:
     return min(2 ** max(0, asks - QUICK_ASKS), _LONGEST_WAIT)
 
 
-def _enter_epoch(s: Survey, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Survey]:
-    return _ask(s._replace(electorate=electorate, attempt=rng.id(), answers=(), asks=0), now_s)
+def _enter_epoch(survey: Survey, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Survey]:
+    return _ask(survey._replace(electorate=electorate, attempt=rng.id(), answers=(), asks=0), now_s)
 
 
-def _ask(s: Survey, now_s: float) -> Step[Survey]:
-    asks = s.asks + 1
-    s = s._replace(asks=asks, wake_at_s=now_s + s.pace.ask_again_s * wait_factor(asks))
-    return Step(s, (s.question,), again=asks > 1)
+def _ask(survey: Survey, now_s: float) -> Step[Survey]:
+    asks = survey.asks + 1
+    survey = survey._replace(asks=asks, wake_at_s=now_s + survey.pace.ask_again_s * wait_factor(asks))
+    return Step(survey, (survey.question,), again=asks > 1)
 
 
-def _done(s: Survey) -> Step[Survey]:
-    answers = dict(s.answers)
-    outcome = SurveyOutcome(tuple(answers.values()), s.electorate.is_quorum(answers))
-    return Step(s._replace(outcome=outcome))
+def _done(survey: Survey) -> Step[Survey]:
+    answers = dict(survey.answers)
+    outcome = SurveyOutcome(tuple(answers.values()), survey.electorate.is_quorum(answers))
+    return Step(survey._replace(outcome=outcome))

@@ -71,14 +71,14 @@ class RoleReader:
         self._recent_s: dict[str, float] = {}
         """The roles that were wanted lately. They are likely to be wanted again."""
 
-    def request(self, role: str, urgency: ReadPriority) -> asyncio.Event:
+    def request(self, role: str, priority: ReadPriority) -> asyncio.Event:
         """Schedule a read of `role`. The event is set when the read is over, even if it has failed.
 
         For a client, a read that is already in progress will do.
         """
-        if urgency is ReadPriority.AHEAD:
+        if priority is ReadPriority.AHEAD:
             self._changed.add(role)
-        self._wanted[role] = min(urgency, self._wanted.get(role, urgency))
+        self._wanted[role] = min(priority, self._wanted.get(role, priority))
         self.voters.has_work.set()
         return self._done.setdefault(role, asyncio.Event())
 

@@ -12,7 +12,7 @@ _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
 _OF_RUN = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
-"""A run finds the processes of an earlier command by these (`run/left_over.py`)."""
+"""A run finds the processes of an earlier command by these (`run/abandoned_roles.py`)."""
 
 
 def check_assignment(assignment: str) -> None:

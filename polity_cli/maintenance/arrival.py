@@ -192,23 +192,23 @@ class MoveBack:
     @property
     def _is_back(self) -> bool:
         """Whether the service is up on its former node, or has stayed up on another."""
-        arrival = self._arrival
-        is_up = arrival.is_steady or (arrival.is_up and arrival.tenure.holder == self._node)
-        return is_up and not arrival.tenure.is_paused
+        startup = self._arrival
+        is_up = startup.is_steady or (startup.is_up and startup.tenure.holder == self._node)
+        return is_up and not startup.tenure.is_paused
 
     def look(self, session: Session) -> Obstacle | None:
         """Return an obstacle until the service is back, or will not come back. Raises PolityError."""
-        arrival = self._arrival
-        obstacle = arrival.look(session)
-        has_failed_here_too = self._node in dict(arrival.ends)
+        startup = self._arrival
+        obstacle = startup.look(session)
+        has_failed_here_too = self._node in dict(startup.ends)
         if obstacle is None or self._is_back or has_failed_here_too:
             return None
-        tenure = arrival.tenure
+        tenure = startup.tenure
         if tenure.holder != self._node and not self._stand_by_deadline.left_s():
             return None
-        if tenure.holder == self._node and arrival.failure:
+        if tenure.holder == self._node and startup.failure:
             return None
-        if tenure.holder in self._failed_on and not arrival.is_up:
+        if tenure.holder in self._failed_on and not startup.is_up:
             self._fetch(session, tenure)  # a node that has failed may take minutes to fail again
         return Obstacle(f"{self._seat} did not come up on another node, and is moving back to {self._node}")
 
@@ -229,27 +229,27 @@ def reporting_nodes(view: View, seat: str) -> list[str]:
     return [node for node, runs in view.work(seat).items() if any(work.is_running for work in runs)]
 
 
-def wait_until_up(retry_loop: RetryLoop, arrival: TargetStartup, node: str, previous: str | None) -> None:
+def wait_until_up(retry_loop: RetryLoop, startup: TargetStartup, node: str, previous: str | None) -> None:
     """Return once the service is stable on `node`.
 
     If it fails there, wait until it is up elsewhere, or bring it back to `previous`. Then raise StillWorking.
     """
 
     def look(session: Session) -> Obstacle | None:
-        obstacle = arrival.look(session)
-        if obstacle is None or arrival.ends or arrival.failure or arrival.tenure.holder != node:
+        obstacle = startup.look(session)
+        if obstacle is None or startup.ends or startup.failure or startup.tenure.holder != node:
             return None
         hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
         return obstacle._replace(hint=hint)
 
     retry_loop.until(look)
-    if arrival.is_steady and arrival.tenure.holder == node:
+    if startup.is_steady and startup.tenure.holder == node:
         return
-    why = dict(arrival.ends).get(node) or arrival.failure or "that node no longer holds the role"
-    back = MoveBack(arrival, previous or node)
+    why = dict(startup.ends).get(node) or startup.failure or "that node no longer holds the role"
+    back = MoveBack(startup, previous or node)
     with suppress(StillWorking):
         retry_loop.until(back.look)
     raise StillWorking(
-        f"{arrival.seat} did not come up on {node}: {why}. {back.outcome}",
+        f"{startup.seat} did not come up on {node}: {why}. {back.outcome}",
         hint="run `polity status` to see what needs fixing",
     )

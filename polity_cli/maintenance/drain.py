@@ -51,13 +51,13 @@ class Drain:
         """Warnings: the objections that did not stop a move, and what the drain could not observe."""
         self._reason = reason
         self._force = force
-        self._lapses = DeadRunDetector()
+        self._dead_run_detector = DeadRunDetector()
         self._tenures_at_start: dict[str, Tenure] = {}
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
         retry_loop.until(self._find_node)
-        checks = NodeChecks(self.node, self._lapses)
+        checks = NodeChecks(self.node, self._dead_run_detector)
         admission = DrainAdmission(self.node, self._reason, checks, force=self._force)
         try:
             if not self._force:
@@ -81,8 +81,8 @@ class Drain:
         services.note_serving(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
             retry_loop.until(services.adopt_earlier_moves)
-        orders = DrainRequest(self.node, admission.reason, self._force, self.kept)
-        evacuation = Evacuation(orders, checks, services, self._lapses)
+        request = DrainRequest(self.node, admission.reason, self._force, self.kept)
+        evacuation = Evacuation(request, checks, services, self._dead_run_detector)
         retry_loop.until(evacuation.step)
         self.moved = evacuation.moved
         self.doubts = list(dict.fromkeys([*checks.warnings, *evacuation.warnings, *services.doubts]))

@@ -53,16 +53,20 @@ class Evacuation:
     """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
 
     def __init__(
-        self, orders: DrainRequest, checks: NodeChecks, services: MovedServices, lapses: DeadRunDetector
+        self,
+        request: DrainRequest,
+        checks: NodeChecks,
+        services: MovedServices,
+        dead_run_detector: DeadRunDetector,
     ) -> None:
         self.moved: list[str] = []
         self.warnings: list[str] = []
-        self._orders = orders
-        self._node = orders.node
+        self._request = request
+        self._node = request.node
         self._checks = checks
         self._services = services
-        self._lapses = lapses
-        self._departures = LeavingCommands(orders.node, services)
+        self._dead_run_detector = dead_run_detector
+        self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
     def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
@@ -84,7 +88,7 @@ class Evacuation:
                 return obstacle
         if held:
             return self._move_one(session, held, tenures)
-        if obstacle := self._departures.find_straggler(session, tenures, self._orders.kept):
+        if obstacle := self._departures.find_straggler(session, tenures, self._request.kept):
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
@@ -101,18 +105,18 @@ class Evacuation:
         held = {
             role: tenure
             for role, tenure in roles_in(tenures).items()
-            if tenure.holder == self._node and (role, tenure.term) != self._orders.kept
+            if tenure.holder == self._node and (role, tenure.term) != self._request.kept
         }
         self._departures.note_held(held)
         self._services.note_held(held)
-        if not self._orders.force:
-            self._services.adopt_departures(session, tenures, self._orders.kept)
+        if not self._request.force:
+            self._services.adopt_departures(session, tenures, self._request.kept)
         return held
 
     def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return an obstacle if the work of a tie may still be on the node. Not even --force overrides it."""
         seats = {lock_of(role): role for role in roles_in(tenures)}
-        kept_lock = lock_of(self._orders.kept[0]) if self._orders.kept else None
+        kept_lock = lock_of(self._request.kept[0]) if self._request.kept else None
         for name, lock in tenures.items():
             if not is_lock(name) or name == kept_lock:
                 continue
@@ -134,7 +138,7 @@ class Evacuation:
         elected = []
         for role, tenure in held.items():
             kind = view.kind_of(role)
-            if not (self._orders.force or _is_of_run(session, role, tenure, kind)):
+            if not (self._request.force or _is_of_run(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
                     waits.append(f"{role} is still running")
                 else:
@@ -168,10 +172,10 @@ class Evacuation:
     def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
         """Take one role from the node. Returns why not, as the end of a sentence about the role; or ""."""
         tenure = tenures[role]
-        if self._lapses.has_lapsed(session, role, tenure, soon()):
+        if self._dead_run_detector.has_lapsed(session, role, tenure, soon()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
-        reason = reasons.drained(self._orders.reason)
-        if self._orders.force:
+        reason = reasons.drained(self._request.reason)
+        if self._request.force:
             if kind is Kind.SERVICE:
                 view = read_view(session, [role], registers=tenures)
                 if wait := enforce(session, view, role, self._ruling(view, role), self.warnings):
@@ -189,20 +193,20 @@ class Evacuation:
             return confirmation.obstacle
         del self._confirmations[role]
         if kind is Kind.SERVICE:
-            arrival = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
-            self._services.arrivals[role] = arrival
+            startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
+            self._services.arrivals[role] = startup
         left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
     def _ruling(self, view: View, role: str) -> Ruling:
         found = [objection for objection in objections(view, role) if self._applies(objection)]
-        return ruling(Operation.DRAIN, found, force=self._orders.force)
+        return ruling(Operation.DRAIN, found, force=self._request.force)
 
     def _applies(self, objection: Objection) -> bool:
         if objection.concern is Concern.ONLY_COPY:
             return objection.node == self._node
-        if objection.concern is Concern.JOB_RUNNING and self._orders.kept:
-            own_job, _ = self._orders.kept
+        if objection.concern is Concern.JOB_RUNNING and self._request.kept:
+            own_job, _ = self._request.kept
             return objection.detail != own_job  # A drain that a job has started cannot wait for that job.
         return True
 

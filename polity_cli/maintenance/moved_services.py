@@ -65,7 +65,7 @@ class MovedServices:
             f"{seat} had already stopped on {self._node}, and has no standby"
             for seat in self._without_standby
         ]
-        return [*down, *(arrival.doubt for arrival in self.arrivals.values() if arrival.doubt)]
+        return [*down, *(startup.doubt for startup in self.arrivals.values() if startup.doubt)]
 
     def fail(self, seat: str, text: str) -> None:
         self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
@@ -77,24 +77,24 @@ class MovedServices:
         a role and give it back at once, and the drain then still answers for that service.
         """
         for seat, tenure in held.items():
-            arrival = self.arrivals.pop(seat, None)
-            if arrival is not None and tenure.term > arrival.after_term:
-                self._returned[seat] = arrival
+            startup = self.arrivals.pop(seat, None)
+            if startup is not None and tenure.term > startup.after_term:
+                self._returned[seat] = startup
         for seat in sorted(self._returned.keys() - held.keys()):
             self.arrivals.setdefault(seat, self._returned.pop(seat))
 
     def await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
         """Return an obstacle until each service is up; if this wait `is_last`, until each has stayed up."""
-        for seat, arrival in self.arrivals.items():
-            if arrival.is_steady and not is_last:
+        for seat, startup in self.arrivals.items():
+            if startup.is_steady and not is_last:
                 continue
-            obstacle = arrival.look(session)
+            obstacle = startup.look(session)
             if obstacle is None:
                 continue
-            if arrival.failure:
-                self.fail(seat, f"{seat} did not come up on another node: {arrival.failure}")
+            if startup.failure:
+                self.fail(seat, f"{seat} did not come up on another node: {startup.failure}")
                 return None
-            if is_last or not arrival.is_up:
+            if is_last or not startup.is_up:
                 text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"
                 return Obstacle(text, obstacle.hint + f". {way_back(self._node)}")
         return None

@@ -53,10 +53,10 @@ def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure]) 
 class NodeChecks:
     """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
 
-    def __init__(self, node: str, lapses: DeadRunDetector) -> None:
+    def __init__(self, node: str, dead_run_detector: DeadRunDetector) -> None:
         self.warnings: list[str] = []
         self._node = node
-        self._lapses = lapses
+        self._dead_run_detector = dead_run_detector
         self._stood_by: dict[str, Deadline] = {}
         """For how long the node still counts as a standby of each service."""
         self._was_counted_on = False
@@ -148,7 +148,7 @@ class NodeChecks:
             return False
         if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=soon())):
             return False
-        return not self._lapses.has_lapsed(session, seat, tenure, soon())
+        return not self._dead_run_detector.has_lapsed(session, seat, tenure, soon())
 
     def _apply_policy(self, session: Session, view: View, state: str) -> Obstacle | None:
         """Enforce the objections about this node. Even a standby can have the only up-to-date replica."""

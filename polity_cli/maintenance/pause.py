@@ -45,7 +45,7 @@ class Pause:
         self._seats = seats
         self._reason = reason
         self._force = force
-        self._lapses = DeadRunDetector()
+        self._dead_run_detector = DeadRunDetector()
         self._found_paused: set[str] = set()
         """The seats that another command has paused."""
 
@@ -123,7 +123,7 @@ class Pause:
         if is_held_by_run(session, seat, held, soon()) and (
             has_slot or not self._runs_indefinitely(session, seat, held)
         ):
-            if self._lapses.has_lapsed(session, seat, held, soon()):
+            if self._dead_run_detector.has_lapsed(session, seat, held, soon()):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:

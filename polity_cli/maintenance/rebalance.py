@@ -80,10 +80,10 @@ class Rebalance:
         while self._transfer is not None:
             move, term, view = self._transfer
             self._warn(view, move)
-            arrival = TargetStartup(move.seat, term, [move.target], reporting_nodes(view, move.seat))
-            wait_until_up(retry_loop, arrival, move.target, move.source)
-            if arrival.doubt:
-                self.doubts.append(arrival.doubt)
+            startup = TargetStartup(move.seat, term, [move.target], reporting_nodes(view, move.seat))
+            wait_until_up(retry_loop, startup, move.target, move.source)
+            if startup.doubt:
+                self.doubts.append(startup.doubt)
             self.moves.append(move)
             self._transfer = None
             retry_loop.until(self._begin_next_move)

@@ -97,9 +97,9 @@ class Transfer:
         given = outcome.tenure
         assert given is not None
         target = str(given.holder)
-        arrival = TargetStartup(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
-        wait_until_up(retry_loop, arrival, target, outcome.previous_holder)
-        return arrival
+        startup = TargetStartup(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
+        wait_until_up(retry_loop, startup, target, outcome.previous_holder)
+        return startup
 
     def _transfer(self, session: Session, to: str, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
         request = self._request

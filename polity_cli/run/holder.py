@@ -204,10 +204,10 @@ class Holder:
             self._doubts += 1
             work = self._job.unit or "the work"
             shown_s = round(left_s, 1 if left_s < 2 else 0)
-            fate = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
+            consequence = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
             if self.is_pinned:
-                fate = f"It is pinned, so {work} keeps running"
-            text = f"cannot confirm that {self._node} still holds {self._job.role}: {error}. {fate}"
+                consequence = f"It is pinned, so {work} keeps running"
+            text = f"cannot confirm that {self._node} still holds {self._job.role}: {error}. {consequence}"
             self._notices.append(Notice(WARNING, text, self._doubts))
         self._is_doubtful = True
 

@@ -53,7 +53,7 @@ from polity_cli.errors import (
     SlotTaken,
     Unfit,
 )
-from polity_cli.run import left_over, reasons
+from polity_cli.run import abandoned_roles, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import Wait, wait_for_runs
@@ -227,7 +227,7 @@ class Run:
         # only briefly. The agent or the hook retries later.
         limit_s = QUERY_TIMEOUT_S if self._stop.is_set() else ANSWER_S
         with suppress(PolityError), self._client.session(limit_s=limit_s) as session:
-            left_over.clear(session, self.lock, Deadline(limit_s))
+            abandoned_roles.clear(session, self.lock, Deadline(limit_s))
 
     def close(self) -> None:
         """Release the local lock, in a process that keeps running after the work."""
@@ -420,7 +420,7 @@ class Run:
         if self._stop.is_set():
             raise not_started()
         job = self.job._replace(timeout_s=self._waiter.limited(self.job.timeout_s))
-        ended_up_to = left_over.clear(session, lock, Deadline(job.timeout_s))
+        ended_up_to = abandoned_roles.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
         try:
             tenure = self._candidacy.win(session, job, lock)

@@ -382,14 +382,14 @@ class Runner:
 
     def _report_loss(self) -> None:
         held = self._held
-        fate = "is being stopped" if self._ended is None else "was not started"
+        consequence = "is being stopped" if self._ended is None else "was not started"
         logger.error(
             "%s has lost %s (term %d): %s. The command %s",
             held.node,
             held.job.role,
             held.tenure.term,
             self._holder.lost,
-            fate,
+            consequence,
         )
 
     def _latest_end_s(self) -> float:

@@ -87,7 +87,7 @@ class Waiter:
         self._seat = 0
         """The seat of the attempt that is under way, or 0."""
         self._place: OwnPlace | None = None
-        self._heir: StandbyBalancer | None = None
+        self._balancer: StandbyBalancer | None = None
         """Set only while a single-seat service is queued. Other runs are never reordered."""
         self._follower: Follower | None = None
         self._why: PolityError | None = None
@@ -323,7 +323,7 @@ class Waiter:
             self._place.close()
         self._close_follower()
         self._place = None
-        self._heir = None
+        self._balancer = None
         self._seats = None
 
     # Looking at the seats
@@ -370,7 +370,7 @@ class Waiter:
             if self._gives_way(session, seats):
                 continue
 
-            count_at_s = inf if self._heir is None else self._heir.wake_at_s
+            count_at_s = inf if self._balancer is None else self._balancer.wake_at_s
             self._poll_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.poll_at_s())
             return 0
         return 0
@@ -433,7 +433,7 @@ class Waiter:
         self._close_follower()  # the agent knows the old place
         self._fit_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
-        self._heir = (
+        self._balancer = (
             StandbyBalancer(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
         )
         logger.debug(
@@ -441,7 +441,7 @@ class Waiter:
         )
         self._renew(session, self._place, seats)
         # The first standby may want to move behind this one.
-        if self._heir is not None and seats.position.ahead:
+        if self._balancer is not None and seats.position.ahead:
             self._place.wake_others(session)
         seats.is_outdated = seats.queue is not None
         if priority:  # nodes with a better priority may be starting at this moment too
@@ -450,9 +450,9 @@ class Waiter:
 
     def _gives_way(self, session: Session, seats: Seats) -> bool:
         """Move to the end of the queue if that balances the load (`spread.py`). Return whether it did."""
-        if self._heir is None or self._place is None or seats.queue is None:
+        if self._balancer is None or self._place is None or seats.queue is None:
             return False
-        if not self._heir.should_step_back(session, seats):
+        if not self._balancer.should_step_back(session, seats):
             return False
         self._close_follower()  # the agent knows the old place
         self._place.step_back(seats.queue)

@@ -52,7 +52,7 @@ class WorkLock:
     def __init__(self, job: Job, client: Client, bounds: Bounds, *, lapses: bool) -> None:
         self._job = job._replace(bounds=bounds, health=None)
         self._client = client
-        self._lapses = lapses
+        self._dead_run_detector = lapses
         self._names = [lock_of(seat_name(job.role, number + 1)) for number in range(job.seats)]
         self._watch = HolderWatch(0, bounds)
 
@@ -175,10 +175,15 @@ class WorkLock:
         if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
             return _LockAttempt()  # the role is paused again, but this node has not been notified yet
         if tenure.is_vacant:
-            outcome = session.elect(name, leased=self._lapses, deadline=_soon())
+            outcome = session.elect(name, leased=self._dead_run_detector, deadline=_soon())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
             outcome = session.transfer(
-                name, session.node, term=tenure.term, anew=True, leased=self._lapses, deadline=_soon()
+                name,
+                session.node,
+                term=tenure.term,
+                anew=True,
+                leased=self._dead_run_detector,
+                deadline=_soon(),
             )
         else:
             return _LockAttempt(awaited=tenure.holder)

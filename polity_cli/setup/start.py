@@ -41,8 +41,8 @@ def start_node(
                 systemctl(*args)
         if node.votes:
             ready.await_voter(serf)
-        standing = ready.await_polity()
-        return standing, ready.warnings(serf) if node.has_agent else []
+        progress = ready.await_polity()
+        return progress, ready.warnings(serf) if node.has_agent else []
 
 
 def _meet_others(

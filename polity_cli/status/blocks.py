@@ -39,26 +39,26 @@ def blocks_in(
     role_log: Sequence[HistoryEntry], lock_log: Sequence[HistoryEntry], now: int
 ) -> Iterator[BlockedPeriod]:
     """Yield the blocks, oldest first. Both logs are newest first."""
-    for stay in _stays(lock_log):
-        until = None if stay.end is None else stay.end.at
-        shortest_s = 1 if stay.was_unblocked else HAND_OVER_S
-        later = _terms_after(stay.node, role_log, up_to=(until or now) - shortest_s)
-        if later and later[0].at >= stay.since and _has_held_back(stay, later):
-            yield BlockedPeriod(stay.node, later[0].at, until)
+    for period in _stays(lock_log):
+        until = None if period.end is None else period.end.at
+        shortest_s = 1 if period.was_unblocked else HAND_OVER_S
+        later = _terms_after(period.node, role_log, up_to=(until or now) - shortest_s)
+        if later and later[0].at >= period.since and _has_held_back(period, later):
+            yield BlockedPeriod(period.node, later[0].at, until)
 
 
 def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_LockPeriod]:
     """Yield the stays of the work lock, oldest first."""
-    stay = None
+    period = None
     for entry in reversed(lock_log):
-        if stay is not None and entry.holder != stay.node:
-            yield stay._replace(end=entry)
-            stay = None
+        if period is not None and entry.holder != period.node:
+            yield period._replace(end=entry)
+            period = None
         if entry.holder is not None:
-            since = entry.at if stay is None else stay.since
-            stay = _LockPeriod(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
-    if stay is not None:
-        yield stay
+            since = entry.at if period is None else period.since
+            period = _LockPeriod(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
+    if period is not None:
+        yield period
 
 
 def _terms_after(node: str, role_log: Sequence[HistoryEntry], up_to: int) -> list[HistoryEntry]:
@@ -73,9 +73,9 @@ def _terms_after(node: str, role_log: Sequence[HistoryEntry], up_to: int) -> lis
     return []
 
 
-def _has_held_back(stay: _LockPeriod, later: Sequence[HistoryEntry]) -> bool:
+def _has_held_back(period: _LockPeriod, later: Sequence[HistoryEntry]) -> bool:
     """Return whether the lock was in force. That of a dead node also stays while no other node wants it."""
-    if stay.was_unblocked or not stay.can_lapse:
+    if period.was_unblocked or not period.can_lapse:
         return True
     if any(entry.holder not in (None, PAUSED) for entry in later):  # that node has waited
         return True

@@ -290,11 +290,11 @@ def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
     )
 
 
-def _refuse(me: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery) -> m.Refusal | None:
+def _refuse(identity: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery) -> m.Refusal | None:
     """Return a refusal if the query is for a different cluster or epoch, and otherwise None."""
-    if (query.polity, query.epoch) == (me.polity, me.epoch):
+    if (query.polity, query.epoch) == (identity.polity, identity.epoch):
         return None
     read = m.Read(query.attempt, query.polity, query.epoch, ELECTORATE)
-    reply = acceptor.receive(me, m.Register(), read).reply
+    reply = acceptor.receive(identity, m.Register(), read).reply
     assert isinstance(reply, m.Refusal)
     return reply

@@ -340,15 +340,15 @@ def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
         raise db.damaged(f"its first table has {len(rows)} rows instead of one")
     (row,) = rows
     db.expect(row[:5], _SELF_TYPES)
-    me = VoterIdentity(*row[:5])
+    identity = VoterIdentity(*row[:5])
     register = None if row[11] is None else register_table.of_row(db, row[11:])
     if row[5] is None:
-        return me, register or Register(), ZERO
+        return identity, register or Register(), ZERO
     db.expect(row[5:11], _ELECTORATE_TYPES)
     if role != ELECTORATE:
         confirmed = Ballot(*row[8:10])
         register = horizon.applied(register, confirmed, max(confirmed, horizon.unpacked(row[10])))
-    return me, register or Register(), Ballot(*row[5:8])
+    return identity, register or Register(), Ballot(*row[5:8])
 
 
 class Transaction:
@@ -415,8 +415,8 @@ class Transaction:
         register_table.save(self._db, {self._role: self.register}, {self._role: register}, reason)
         self.register = register
 
-    def become(self, me: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
-        """Become the voter `me` in the electorate `record`, or in none, with only these registers.
+    def become(self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
+        """Become the voter `identity` in the electorate `record`, or in none, with only these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.
         """
@@ -429,12 +429,12 @@ class Transaction:
         for (role,) in self._db.execute("SELECT DISTINCT role FROM seen"):
             if role not in registers:
                 self._db.execute("DELETE FROM seen WHERE role = ?", (role,))
-        self._db.execute("UPDATE self SET voter = ?, serial = 0", (me.voter,))
+        self._db.execute("UPDATE self SET voter = ?, serial = 0", (identity.voter,))
         parts = electorate_codec.pages(record)
         for page, data in enumerate(parts):
-            self.save_page(me.digest, page, len(parts), data)
-        self.held = frozenset({me.digest} if parts else ())
-        self.enter(me)
+            self.save_page(identity.digest, page, len(parts), data)
+        self.held = frozenset({identity.digest} if parts else ())
+        self.enter(identity)
         register_table.save(self._db, {}, registers)
         self.register = registers.get(self._role, Register())
 
@@ -445,21 +445,22 @@ class Transaction:
         self.held |= {digest}
         return True
 
-    def enter(self, me: VoterIdentity) -> None:
-        """Enter the electorate that `me` names, and carry the votes of older epochs over to its epoch.
+    def enter(self, identity: VoterIdentity) -> None:
+        """Enter the electorate that `identity` names, and carry the votes of older epochs over to its epoch.
 
-        Writes nothing if `me` is the current identity.
+        Writes nothing if `identity` is the current identity.
         """
-        if me == self.me:
+        if identity == self.me:
             return
         if self._role == ELECTORATE and (entered := horizon.entered(self.register)).confirmed_ballot != ZERO:
             register_table.forget_below(self._db, entered.confirmed_ballot)
             self.save(entered)
         votes = register_table.with_fast_votes(self._db)
-        after = {role: on_entering(self.me, me.epoch, vote) for role, vote in votes.items()}
+        after = {role: on_entering(self.me, identity.epoch, vote) for role, vote in votes.items()}
         register_table.put(self._db, {role: vote for role, vote in after.items() if vote != votes[role]})
-        self.register = on_entering(self.me, me.epoch, self.register)
+        self.register = on_entering(self.me, identity.epoch, self.register)
         self._db.execute(
-            "UPDATE self SET polity = ?, epoch = ?, digest = ?", (me.polity, me.epoch, me.digest)
+            "UPDATE self SET polity = ?, epoch = ?, digest = ?",
+            (identity.polity, identity.epoch, identity.digest),
         )
-        self.me = me
+        self.me = identity

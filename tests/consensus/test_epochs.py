@@ -41,18 +41,18 @@ def pages_of(record):
 
 def test_only_the_next_page_of_the_wanted_record_is_taken():
     first, second = pages_of(NEWER)
-    learning = epochs.RecordFetch(first.attempt, first.digest)
+    record_fetch = epochs.RecordFetch(first.attempt, first.digest)
     for other in (
         second,
         first._replace(attempt=b"another!"),
         first._replace(digest=b"d" * 16),
         first._replace(pages=0),
     ):
-        assert learning.take(other, electorate_codec) is None
-    half = learning.take(first, electorate_codec)
+        assert record_fetch.take(other, electorate_codec) is None
+    half = record_fetch.take(first, electorate_codec)
     assert half.message == m.Fetch(first.attempt, first.digest, 1)
     assert half.take(first, electorate_codec) is None
-    assert half.take(second._replace(data=b"wrong"), electorate_codec) == learning, "it begins anew"
+    assert half.take(second._replace(data=b"wrong"), electorate_codec) == record_fetch, "it begins anew"
     assert half.take(second, electorate_codec) == NEWER
 
 
@@ -62,7 +62,7 @@ def test_only_the_next_page_of_the_wanted_record_is_taken():
 def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epoch, enters):
     record, entered = Electorate(polity, epoch, (voter_set(1, 2, 3),)), []
     (page,) = pages_of(record)
-    op = standing().c._replace(learning=epochs.RecordFetch(page.attempt, page.digest))
+    op = standing().c._replace(record_fetch=epochs.RecordFetch(page.attempt, page.digest))
     epochs.on_reply(
         op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), electorate_codec
     )
@@ -70,8 +70,8 @@ def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epo
 
 
 def test_a_page_is_requested_only_a_few_times():
-    op = standing().c._replace(learning=epochs.RecordFetch(b"fetching", b"d" * 16))
+    op = standing().c._replace(record_fetch=epochs.RecordFetch(b"fetching", b"d" * 16))
     for _ in range(epochs.FETCHES):
         op, sent, again = epochs.fetch_again(op, 200.0)
-        assert (sent, again, op.wake_at_s) == ((op.learning.message,), True, 200.0)
+        assert (sent, again, op.wake_at_s) == ((op.record_fetch.message,), True, 200.0)
     assert epochs.fetch_again(op, 200.0) is None

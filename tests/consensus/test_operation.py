@@ -64,7 +64,7 @@ def test_the_progress_names_silent_voters_unless_the_operation_waits_for_a_rival
 def test_pages_of_a_newer_record_count_from_any_node() -> None:
     """Its voters may all be new."""
     c = standing()
-    op = c.c._replace(learning=epochs.RecordFetch(b"fetching", b"d" * 16))
+    op = c.c._replace(record_fetch=epochs.RecordFetch(b"fetching", b"d" * 16))
     stranger = c.answer(9, FRESH)
     assert not op.counts("n9", stranger)
     assert op.counts("n9", stranger._replace(attempt=b"fetching"))

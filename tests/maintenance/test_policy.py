@@ -52,9 +52,9 @@ def pin(session):
 
 
 def drain(session):
-    lapses = DeadRunDetector()
+    dead_run_detector = DeadRunDetector()
     request = DrainRequest("n1", "", force=False, kept=None)
-    command = Evacuation(request, NodeChecks("n1", lapses), MovedServices("n1"), lapses)
+    command = Evacuation(request, NodeChecks("n1", dead_run_detector), MovedServices("n1"), dead_run_detector)
     return command._move(session, "db", Kind.SERVICE, session.holders()), command.warnings
 
 

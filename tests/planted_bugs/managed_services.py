@@ -119,7 +119,7 @@ def disarming_needs_a_quorum(patch):
 
 @bug(_finds("G1", CUT, **MANUAL))
 def a_manual_lock_lapses(patch):
-    _before(patch, WorkLock, "take", lambda it, *_: setattr(it, "_lapses", True))
+    _before(patch, WorkLock, "take", lambda it, *_: setattr(it, "_dead_run_detector", True))
 
 
 @bug(_finds("G4", Incident(6.0, "n0", Kind.CRASH, ("15",)), **MANUAL))

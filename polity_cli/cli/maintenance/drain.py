@@ -40,16 +40,16 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     If a service fails to start on all of its standbys, polity undrains NODE, starts the service there again,
     and reports the cause.
     """
-    work = Drain(node, reason, force=force)
+    operation = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:
-        work.run(invocation.retry_loop())
+        operation.run(invocation.retry_loop())
         data = {
             "outcome": "drained",
-            "node": work.node,
-            "moved": work.moved,
-            "warnings": work.doubts,
+            "node": operation.node,
+            "moved": operation.moved,
+            "warnings": operation.doubts,
             "seconds": invocation.seconds(),
         }
-        moved = f"; it has released {', '.join(work.moved)}" if work.moved else ""
-        note = "\n".join(f"polity: {printable(doubt)}" for doubt in work.doubts)
-        return invocation.report(Answer(data, printable(f"{work.node} is drained{moved}"), note=note))
+        moved = f"; it has released {', '.join(operation.moved)}" if operation.moved else ""
+        note = "\n".join(f"polity: {printable(doubt)}" for doubt in operation.doubts)
+        return invocation.report(Answer(data, printable(f"{operation.node} is drained{moved}"), note=note))

@@ -40,14 +40,14 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
     only if ROLE is run by an earlier version of polity.
     """
-    work = Pause(role, seats, reason, force=force)
+    operation = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:
-        work.run(invocation.retry_loop())
+        operation.run(invocation.retry_loop())
         data = {
             "outcome": "paused",
-            "role": work.role,
-            "warnings": work.warnings,
+            "role": operation.role,
+            "warnings": operation.warnings,
             "seconds": invocation.seconds(),
         }
-        note = "\n".join(f"polity: {printable(text)}" for text in work.warnings)
-        return invocation.report(Answer(data, f"{work.role} is paused", note=note))
+        note = "\n".join(f"polity: {printable(text)}" for text in operation.warnings)
+        return invocation.report(Answer(data, f"{operation.role} is paused", note=note))

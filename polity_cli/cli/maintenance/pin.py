@@ -73,23 +73,23 @@ def pin(
     if is_all and no_start:
         raise BadInput("--all and --no-start cannot be used together", hint="specify a role instead of --all")
     node_name = None if on is None else check_name(on, "node name", MAX_NODE_BYTES)
-    work = Pinning(roles, reason, node_name, no_start=no_start)
+    operation = Pinning(roles, reason, node_name, no_start=no_start)
     with open_invocation("pin", options) as invocation:
-        work.run(invocation.retry_loop())
-        for warning in work.warnings:
+        operation.run(invocation.retry_loop())
+        for warning in operation.warnings:
             terminal.say(f"warning: {warning}")
         lines = [
             f"{seat} is pinned to {node}"
-            + (", and its service is not started" if seat in work.disk_pins else "")
-            + ("; all starts are blocked" if seat in work.no_start_pins else "")
-            for seat, node in work.nodes.items()
+            + (", and its service is not started" if seat in operation.disk_pins else "")
+            + ("; all starts are blocked" if seat in operation.no_start_pins else "")
+            for seat, node in operation.nodes.items()
         ]
         data = {
             "outcome": "pinned",
-            "pins": pins_data(work.nodes),
-            "disk_only": sorted(work.disk_pins),
-            "no_start": sorted(work.no_start_pins),
-            "warnings": work.warnings,
+            "pins": pins_data(operation.nodes),
+            "disk_only": sorted(operation.disk_pins),
+            "no_start": sorted(operation.no_start_pins),
+            "warnings": operation.warnings,
             "seconds": invocation.seconds(),
         }
         return invocation.report(

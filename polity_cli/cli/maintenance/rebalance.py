@@ -33,29 +33,29 @@ def rebalance(dry_run: bool, options: Options) -> int:
     Services that are pinned, paused, blocked or not up are listed and left where they are. The command exits
     with status 0 when nothing is left to move. It is safe to interrupt it and run it again.
     """
-    work = Rebalance()
+    operation = Rebalance()
     with open_invocation("rebalance", options) as invocation:
         failure = None
         try:
             if dry_run:
-                invocation.retry_loop().until(work.preview)
+                invocation.retry_loop().until(operation.preview)
             else:
-                work.run(invocation.retry_loop())
+                operation.run(invocation.retry_loop())
         except StillWorking as error:
             failure = error
-        lines = [_line(move, "would move" if dry_run else "moved") for move in work.moves]
+        lines = [_line(move, "would move" if dry_run else "moved") for move in operation.moves]
         data = {
             "outcome": "dry_run" if dry_run else "rebalanced",
-            "moves": [_data(move) for move in work.moves],
-            "notes": work.notes,
-            "warnings": work.doubts,
+            "moves": [_data(move) for move in operation.moves],
+            "notes": operation.notes,
+            "warnings": operation.doubts,
             "seconds": invocation.seconds(),
         }
         if failure is not None:
             return invocation.report(Answer(data | {"outcome": "incomplete"}, "\n".join(lines), failure))
-        lines += [f"{seat} {note}" for seat, note in sorted(work.notes.items())]
-        lines += work.doubts
-        lines.append(_summary(work, dry_run=dry_run))
+        lines += [f"{seat} {note}" for seat, note in sorted(operation.notes.items())]
+        lines += operation.doubts
+        lines.append(_summary(operation, dry_run=dry_run))
         return invocation.report(Answer(data, "\n".join(lines)))
 
 
@@ -68,10 +68,10 @@ def _data(move: SeatMove) -> dict[str, object]:
     return {"role": move.seat, "from": move.source, "to": move.target, "is_home": move.is_preferred_node}
 
 
-def _summary(work: Rebalance, *, dry_run: bool) -> str:
-    counts = ", ".join(f"{count} on {node}" for node, count in sorted(work.load.items()))
+def _summary(operation: Rebalance, *, dry_run: bool) -> str:
+    counts = ", ".join(f"{count} on {node}" for node, count in sorted(operation.load.items()))
     if not counts:
         return "no service is running, so there is nothing to move"
-    if not work.moves:
+    if not operation.moves:
         return f"nothing to move; services: {counts}"
     return f"services {'afterwards' if dry_run else 'now'}: {counts}"

@@ -39,21 +39,22 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     other result, do not assume that the service is still pinned.
     """
     check_choice(roles, is_all=is_all)
-    work = Unpinning(roles)
+    operation = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
-        work.run(invocation.retry_loop())
-        for warning in work.warnings:
+        operation.run(invocation.retry_loop())
+        for warning in operation.warnings:
             terminal.say(f"warning: {warning}")
         lines = [
-            f"{seat} is no longer pinned to {node}" + (", and is paused again" if seat in work.paused else "")
-            for seat, node in work.nodes.items()
+            f"{seat} is no longer pinned to {node}"
+            + (", and is paused again" if seat in operation.paused else "")
+            for seat, node in operation.nodes.items()
         ]
         outcome = "unpinned" if lines else "not_pinned"
         data = {
             "outcome": outcome,
-            "pins": pins_data(work.nodes),
-            "warnings": work.warnings,
+            "pins": pins_data(operation.nodes),
+            "warnings": operation.warnings,
             "seconds": invocation.seconds(),
         }
-        nothing = "nothing was unpinned" if work.warnings else "nothing was pinned"
+        nothing = "nothing was unpinned" if operation.warnings else "nothing was pinned"
         return invocation.report(Answer(data, "\n".join(lines) or nothing))

@@ -14,7 +14,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
-from polity_cli.run.left_over import release_abandoned
+from polity_cli.run.abandoned_roles import release_abandoned
 
 _TICK_S = 0.5
 """How often to check for a signal. When systemd stops Serf, it waits for this process too."""

@@ -82,15 +82,17 @@ def transfer(
     check_name(to, "node name", MAX_NODE_BYTES)
     if holder is not None:
         check_name(holder, "holder's name", MAX_NODE_BYTES)
-    work = Transfer(TransferRequest(to, holder, term, reason, force, wait_for_jobs, until_up))
+    operation = Transfer(TransferRequest(to, holder, term, reason, force, wait_for_jobs, until_up))
     with open_invocation("transfer", options) as invocation:
         if wait_for_jobs:
-            decision = _after_jobs(invocation, work, role)
+            decision = _after_jobs(invocation, operation, role)
         else:
-            decision = decide(invocation, Purpose.TRANSFER, role, partial(work.attempt, invocation.connect()))
+            decision = decide(
+                invocation, Purpose.TRANSFER, role, partial(operation.attempt, invocation.connect())
+            )
         outcome = decision.outcome
         previous = outcome.previous_holder
-        note = "\n".join(f"polity: {printable(text)}" for text in work.warnings)
+        note = "\n".join(f"polity: {printable(text)}" for text in operation.warnings)
         lines = []
         if decision.error is None and outcome.tenure is not None:
             has_moved = outcome.verdict is Verdict.TRANSFERRED
@@ -100,18 +102,18 @@ def transfer(
                 for line in note.splitlines():  # The wait may be long, and may end in an error.
                     say(line)
                 note = ""
-                arrival = work.await_service(retry_loop, outcome)
-                lines.append(arrival.doubt or f"{arrival.seat} is up on {outcome.tenure.holder}")
+                startup = operation.await_service(retry_loop, outcome)
+                lines.append(startup.doubt or f"{startup.seat} is up on {outcome.tenure.holder}")
         data = {
             **holder_and_term(outcome.tenure),
             "previous_holder": previous,
-            "warning": "; ".join(work.warnings),
+            "warning": "; ".join(operation.warnings),
         }
         return invocation.report(decision.answer(data, "\n".join(lines), note))
 
 
-def _after_jobs(invocation: Invocation, work: Transfer, role: str) -> RoleOutcome:
-    outcome = work.attempt_after_jobs(_retry_loop(invocation), role)
+def _after_jobs(invocation: Invocation, operation: Transfer, role: str) -> RoleOutcome:
+    outcome = operation.attempt_after_jobs(_retry_loop(invocation), role)
     session = invocation.connect()
     error = error_of((Purpose.TRANSFER, role), outcome, session.electorate(), session.members())
     return RoleOutcome(role, outcome, error, invocation.seconds())

@@ -172,13 +172,13 @@ def set_up(
         is_sole_voter=is_sole_voter,
     )
     try:
-        standing, warnings = start_node(machine, node, changes, steps, seed, ready)
+        progress, warnings = start_node(machine, node, changes, steps, seed, ready)
     finally:
         status.clear()
     first_run.note_end(machine)
-    text = "\n".join([f"{_role(node)}. {_state(standing)}", _ports(node, changes)])
-    note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, standing)])
-    outcome = "waiting" if standing.found is None else "ready"
+    text = "\n".join([f"{_role(node)}. {_state(progress)}", _ports(node, changes)])
+    note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, progress)])
+    outcome = "waiting" if progress.found is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
 
@@ -193,19 +193,19 @@ def _role(node: NodeSetup) -> str:
     return f"{node.name} is up at {node.address.short}{'' if node.votes else ', and does not vote'}"
 
 
-def _state(standing: BootstrapProgress) -> str:
-    if (found := standing.found) is not None:
+def _state(progress: BootstrapProgress) -> str:
+    if (found := progress.found) is not None:
         names = ", ".join(voter.node for voter in found.electorate.voters)
         size = size_of(found.electorate.current, answering=found.quorum + found.quorum_margin)
         return f"The cluster is ready: {names}; {size}."
-    if not standing.expected:
+    if not progress.expected:
         return (
             "No bootstrapped cluster was found. Wait for its voters to come up, or run `polity found` if "
             "this is a new cluster."
         )
     return (
-        f"The cluster will be ready when {standing.expected} voters have joined; it has "
-        f"{len(standing.voters)} so far."
+        f"The cluster will be ready when {progress.expected} voters have joined; it has "
+        f"{len(progress.voters)} so far."
     )
 
 
@@ -225,8 +225,8 @@ def _ports(node: NodeSetup, changes: SetupChanges) -> str:
     return text
 
 
-def _advice(machine: LocalMachine, node: NodeSetup, standing: BootstrapProgress) -> Iterator[str]:
-    if (found := standing.found) is None:
+def _advice(machine: LocalMachine, node: NodeSetup, progress: BootstrapProgress) -> Iterator[str]:
+    if (found := progress.found) is None:
         return
     electorate = found.electorate
     is_listed = any(voter.node == node.name for voter in electorate.voters)

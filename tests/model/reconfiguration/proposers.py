@@ -283,8 +283,8 @@ class Proposers:
                 case ChangePhase.ACCEPT:
                     yield m.State(*head, proposal.ballot, proposal.ballot, VACANT, ZERO, VACANT)
                 case ChangePhase.LEARN:
-                    assert proposal.learning is not None
-                    yield self._page(proposal.learning.message, head)
+                    assert proposal.record_fetch is not None
+                    yield self._page(proposal.record_fetch.message, head)
 
     def _page(self, fetch: m.Fetch, head: tuple[bytes, bytes, bytes, int]) -> m.Page:
         for record in self.records:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.run import left_over, lifecycle
+from polity_cli.run import abandoned_roles, lifecycle
 from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
@@ -38,7 +38,7 @@ def bug(plant: Callable[[Patch], None]) -> Callable[[Patch], None]:
 
 @bug
 def a_role_that_an_earlier_run_left_held_is_forgotten(patch: Patch) -> None:
-    patch.setattr(left_over, "clear", lambda *_, **__: 0)
+    patch.setattr(abandoned_roles, "clear", lambda *_, **__: 0)
 
 
 @bug

@@ -27,7 +27,7 @@ from polity_cli.errors import PolityError
 from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import command_runs, runner
-from polity_cli.run.left_over import release_abandoned
+from polity_cli.run.abandoned_roles import release_abandoned
 from polity_cli.run.queue import PLACE_S
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline

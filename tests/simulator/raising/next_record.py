@@ -77,23 +77,25 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
     known = dict(change.found).get(digest)
     if known is not None:
         return _propose(change, known, now_s, codec)
-    return enter(change._replace(learning=epochs.RecordFetch(rng.id(), digest)), Phase.LEARN, now_s, codec)
+    return enter(
+        change._replace(record_fetch=epochs.RecordFetch(rng.id(), digest)), Phase.LEARN, now_s, codec
+    )
 
 
 def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness, codec: Codec) -> Next:
     """Handle a page of a record that a voter accepted earlier."""
-    assert change.learning is not None
+    assert change.record_fetch is not None
     try:
-        learned = change.learning.take(page, codec)
+        learned = change.record_fetch.take(page, codec)
     except ValueError:
         return back_off(change, now_s, rng)
     if learned is None:
         return Step(change)
     if isinstance(learned, epochs.RecordFetch):
-        return enter(change._replace(learning=learned), Phase.LEARN, now_s, codec)
+        return enter(change._replace(record_fetch=learned), Phase.LEARN, now_s, codec)
     if not change.electorate.is_followed_by(learned):
         return back_off(change, now_s, rng)
-    change = change._replace(found=(*change.found, (change.learning.digest, learned)), learning=None)
+    change = change._replace(found=(*change.found, (change.record_fetch.digest, learned)), record_fetch=None)
     return _propose(change, learned, now_s, codec)
 
 

@@ -77,7 +77,7 @@ class Reconfiguration(NamedTuple):
     states: tuple[tuple[bytes, m.State], ...] = ()
     done_by: frozenset[bytes] = frozenset()
     has_offered: bool = False
-    learning: epochs.RecordFetch | None = None
+    record_fetch: epochs.RecordFetch | None = None
     found: tuple[tuple[bytes, Electorate], ...] = ()
     record: Electorate | None = None
     digest: bytes = b""

@@ -24,8 +24,8 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
         case Phase.PREPARE:
             return (m.Prepare(*head, ELECTORATE, change.ballot),)
         case Phase.LEARN:
-            assert change.learning is not None
-            return (change.learning.message,)
+            assert change.record_fetch is not None
+            return (change.record_fetch.message,)
         case Phase.OFFER | Phase.ENTER:
             delta = _delta(change, codec) if change.asks == 1 else None
             return _pages(change, codec) if delta is None else (delta,)

@@ -12,7 +12,7 @@ import pytest
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
-from polity_cli.run.left_over import AbandonedRoles, clear, release_abandoned
+from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.system.clock import Deadline
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
 from tests.support.needs import demand
@@ -123,6 +123,6 @@ def test_an_agent_gives_blocks_back_at_once_and_commands_later_and_backs_off(tmp
             lock.write(role, 7)
     orphans, due = AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 4.0), []
     for now_s in range(5):
-        monkeypatch.setattr("polity_cli.run.left_over.monotonic", lambda now_s=now_s: now_s)
+        monkeypatch.setattr("polity_cli.run.abandoned_roles.monotonic", lambda now_s=now_s: now_s)
         due.append(orphans.due())
     assert due == [{"block"}, {"block"}, set(), {"block"}, {"command"}]
