@@ -22,10 +22,10 @@ Contention can keep an operation undecided even though replies keep arriving.
 class Backlog:
     """Tracks the queries and replies of one caller on `node`, whose timeout is `limit_s`.
 
-    `has_company` returns whether other local commands are querying the voters or waiting to. If none are, the
-    timing is unchanged unless `is_likely` says that a backlog is expected. `on_wait` is called while replies
-    can still be expected. Unless `is_fixed` is set, each new reply restarts the timeout. `has_new_agent`
-    returns whether the local `polity agent` has started in the meantime.
+    `has_other_senders` returns whether other local commands are querying the voters or waiting to. If none
+    are, the timing is unchanged unless `is_likely` says that a backlog is expected. `on_wait` is called while
+    replies can still be expected. Unless `is_fixed` is set, each new reply restarts the timeout.
+    `has_new_agent` returns whether the local `polity agent` has started in the meantime.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class Backlog:
         limit_s: float,
         clock: Callable[[], float],
         *,
-        has_company: Callable[[], bool],
+        has_other_senders: Callable[[], bool],
         on_wait: Callable[[], None] = lambda: None,
         has_new_agent: Callable[[], bool] = lambda: False,
         is_likely: bool = False,
@@ -43,12 +43,12 @@ class Backlog:
         self._node = node
         self._limit_s = limit_s
         self._clock = clock
-        self._has_company = has_company
+        self._has_other_senders = has_other_senders
         self._on_wait = on_wait
         self._has_new_agent = has_new_agent
         self._is_likely = is_likely
         self._is_fixed = is_fixed
-        self.is_seen = has_company()
+        self.is_seen = has_other_senders()
         """Whether there is evidence of a backlog: another local command, or a slow reply."""
         self._question: m.Query | None = None
         self._is_stand = False
@@ -70,7 +70,7 @@ class Backlog:
                 self.is_seen = True
             self._answered.add(received.node)
             self._progress_s = now_s
-        self.is_seen = self.is_seen or self._has_company()
+        self.is_seen = self.is_seen or self._has_other_senders()
         if now_s < self._progress_s + self._limit_s:
             self._on_wait()
 

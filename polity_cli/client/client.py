@@ -165,7 +165,7 @@ class Client:
         the progress of operations.
         """
         connections = self._borrow(limit_s, holding)
-        is_sound = False
+        is_healthy = False
         try:
             session = self._make_session(connections, stop or Stop(), watch, holding)
             try:
@@ -178,14 +178,14 @@ class Client:
                 raise
             finally:
                 self._learn_from(session, is_holder=holding is not None)
-            is_sound = True
+            is_healthy = True
         except PolityError as error:
-            is_sound = not isinstance(error, SerfError | LedgerError)
+            is_healthy = not isinstance(error, SerfError | LedgerError)
             if isinstance(error, TwoPolities | NoQuorum):
                 self._learned_s = -inf
             raise
         finally:
-            self._take_back(connections, is_sound)
+            self._take_back(connections, is_healthy)
 
     def follow(
         self,
@@ -244,7 +244,7 @@ class Client:
                 connections = Connections(self.dialer, settings, limit_s, holding, serf)
                 connections.prepare(settings, limit_s, holding)
         except BaseException:
-            self._take_back(connections, is_sound=False)
+            self._take_back(connections, is_healthy=False)
             raise
         return connections
 
@@ -255,12 +255,12 @@ class Client:
                 self._idle.remove(found)
         return found
 
-    def _take_back(self, connections: Connections | None, is_sound: bool) -> None:
+    def _take_back(self, connections: Connections | None, is_healthy: bool) -> None:
         unwanted: list[Connections] = []
         with self._lock:
             self._sessions -= 1
             if connections is not None:
-                (self._idle if is_sound else unwanted).append(connections)
+                (self._idle if is_healthy else unwanted).append(connections)
             most = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_SESSION * self._sessions
             while len(self._idle) > most:
                 unwanted.append(self._idle.pop(0))

@@ -108,7 +108,7 @@ def admitted(
             session.node,
             min(limit_s, DEFAULT_TIMEOUT_S),
             voters.clock,
-            has_company=lambda: rank_s is not None or first.has_others() or holders.has_others(),
+            has_other_senders=lambda: rank_s is not None or first.has_others() or holders.has_others(),
             on_wait=lambda: own.heartbeat(is_candidate=caller is Caller.CANDIDATE),
             has_new_agent=lambda: not had_agent and session.connections.network.connect_agent(),
             is_likely=expects_backlog,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from polity_cli.client.explain import gone_word
-from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_stand_for
+from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_request
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.system.clock import Deadline
@@ -27,7 +27,7 @@ class SeatChoice:
     def elect(self, role: str, *, deadline: Deadline, retry: bool, take_over: bool = False) -> Outcome:
         """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
         names = seat_names(self._session, role, self._count, deadline)
-        self.seating = seats_to_stand_for(self._session, role, names, deadline)
+        self.seating = seats_to_request(self._session, role, names, deadline)
         for seat in self._seats_to_elect(take_over):
             outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
             if outcome.verdict is not Verdict.LOST:  # continuing after an unknown outcome could win two seats

@@ -121,7 +121,7 @@ def read_seats(session: Session, role: str, names: Sequence[str], deadline: Dead
     return Seating(role, found, above)
 
 
-def seats_to_stand_for(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
+def seats_to_request(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
     """Call `read_seats`, but treat all seats as vacant if the cluster is not bootstrapped yet."""
     try:
         return read_seats(session, role, names, deadline)

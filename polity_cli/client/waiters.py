@@ -25,7 +25,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
-    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, sends)):
+    for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, sends)):
         if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
             return reply.queue
     return None
@@ -38,7 +38,7 @@ def excerpt_of(
     electorate = session.electorate(deadline=deadline)
     session.voters.start()
     query = m.AskExcerpt(session.voters.rng.id(), electorate.polity, role, place)
-    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, 1)):
+    for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
         if isinstance(reply, m.Excerpt) and electorate.node_of(reply.voter) == node:
             return reply.queue, reply.skipped
     return None
@@ -53,7 +53,7 @@ def places_by_voter(
     session.voters.start()
     silent = set(session.voters.alive(electorate.voters))
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
-    for node, reply in session.voters.answers(query, deadline, partial(_is_in_vain, session, 1)):
+    for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
         if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
             yield reply.voter, reply.queue.places
             silent.discard(reply.voter)
@@ -61,7 +61,7 @@ def places_by_voter(
                 return
 
 
-def _is_in_vain(session: Session, most_sends: int, sends: int) -> bool:
+def _should_give_up(session: Session, most_sends: int, sends: int) -> bool:
     """Return whether to give up. Slow voters are awaited, as a standby without a hint causes more load."""
     return sends >= most_sends and not session.connections.network.expects_answers
 

@@ -75,7 +75,7 @@ def entry_of(tenure: Tenure, at: int, *, is_chosen: bool, reason: str = "") -> H
     return HistoryEntry(tenure.term, tenure.holder, tenure.claim, tenure.after, slot, at, is_chosen, reason)
 
 
-def whole_terms(page: Sequence[HistoryEntry], more: bool) -> Sequence[HistoryEntry]:
+def complete_terms(page: Sequence[HistoryEntry], more: bool) -> Sequence[HistoryEntry]:
     """The part of a page with complete terms. The last term may continue on the next page."""
     if not more or not page or page[0].term == page[-1].term:
         return page
@@ -125,23 +125,23 @@ def _follows(later: HistoryEntry, term: int, claim: bytes) -> bool:
     return later.term - 2 <= term < later.term and before[later.term - term - 1] == claim
 
 
-def unhealthy_spell(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+def unhealthy_streak(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
     """Return the entries for failed health checks since the service last recovered, newest first.
 
     The sequence continues across missing terms, because voters keep only its first and its latest entries.
     """
-    spell: list[HistoryEntry] = []
+    streak: list[HistoryEntry] = []
     later = None
     for entry in entries:
-        if later is None or (spell and entry.term < later.term - 2):
+        if later is None or (streak and entry.term < later.term - 2):
             unhealthy_at = entry.at
         if unhealthy_at - entry.at > _RECOVERED_S:
             break
         if entry.reason.startswith(UNHEALTHY):
-            spell.append(entry)
+            streak.append(entry)
             unhealthy_at = entry.at
         later = entry
-    return spell
+    return streak
 
 
 def lacks_start(entries: Sequence[HistoryEntry], limit: int) -> bool:

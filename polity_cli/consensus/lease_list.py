@@ -44,7 +44,7 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
     return (*named, RunningLease(ELECTORATE, _ANY_NODE, 0, rest_ms)) if rest_ms else tuple(named)
 
 
-def may_be_cut(leases: Collection[RunningLease], message_bytes: int) -> bool:
+def may_be_truncated(leases: Collection[RunningLease], message_bytes: int) -> bool:
     """Whether `fitting` may have left places out, for a message of this size or of ample size."""
     room = message_bytes - _RESERVED_BYTES - sum(_size(lease) for lease in leases if lease.role != ELECTORATE)
     return len(leases) >= _MOST_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES

@@ -66,7 +66,7 @@ def check_address(
     network = ip_network((host, 64 if ":" in host else 24), strict=False)
     successors = lasting([each for each in own if ip_address(each.host) in network])
 
-    def cure(choices: list[OwnAddress]) -> str:
+    def fix_hint(choices: list[OwnAddress]) -> str:
         source = config.source_of("bind")
         if not source.endswith(_NODE_FILE):
             return f"correct `bind` in {source or 'the configuration of Serf'}, and restart Serf"
@@ -78,15 +78,17 @@ def check_address(
     if not is_local(host):
         has = ", ".join(str(each) for each in own if not each.is_temporary) or "none"
         text = f"this machine no longer has Serf's address {host}; it has {has}"
-        yield Finding("address", FAIL, text, f"restore that address on this machine, or {cure(successors)}")
+        yield Finding(
+            "address", FAIL, text, f"restore that address on this machine, or {fix_hint(successors)}"
+        )
     elif any(each.host == host and each.is_temporary for each in own):
         text = (
             f"Serf's address {host} is temporary, so this node will drop out of the cluster when the "
             "address is removed"
         )
-        yield Finding("address", WARN, text, cure(successors))
+        yield Finding("address", WARN, text, fix_hint(successors))
     elif is_alone and any(each.host == host for each in own) and (choices := alternatives(host, own)):
         text = f"no node has joined at {host}, and this machine also has {', '.join(map(str, choices))}"
         yield Finding(
-            "address", WARN, text, f"if the other nodes must use a different address, {cure(choices)}"
+            "address", WARN, text, f"if the other nodes must use a different address, {fix_hint(choices)}"
         )

@@ -147,10 +147,10 @@ class FailoverManager:
         for role, (action, due_s) in sorted(due.items(), key=lambda item: item[1][1]):
             if now_s >= due_s and self._learn_use(session, role):
                 return 0.0
-            if now_s >= due_s and self._is_fit(role, session.node):
+            if now_s >= due_s and self._is_eligible(role, session.node):
                 if self._client.dialer.is_shutting_down():
                     return RETRY_S
-                with _minding_backlog(session):
+                with _limiting_retransmissions(session):
                     self._perform(session, role, action)
                 return 0.0
         for role, view in self._views.items():
@@ -281,7 +281,7 @@ class FailoverManager:
                 self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
         return alive
 
-    def _is_fit(self, role: str, node: str) -> bool:
+    def _is_eligible(self, role: str, node: str) -> bool:
         """Return whether `only_if` permits this node to take the role. False while the command still runs."""
         policy = self._policies[role]
         if not policy.only_if:
@@ -385,7 +385,7 @@ class FailoverManager:
         self.schedule.query_sent(role, boottime_s())
         tenure = None
         try:
-            with suppress(NoQuorum, SerfError), _minding_backlog(session, is_fixed=True):
+            with suppress(NoQuorum, SerfError), _limiting_retransmissions(session, is_fixed=True):
                 tenure = session.who(role, deadline=Deadline(ANSWER_S)).tenure
         except NotFounded:
             self.schedule.postpone(role, boottime_s())
@@ -417,7 +417,7 @@ def _deadline(session: Session) -> Deadline:
     return Deadline(_OPERATION_S if session.has_agent else _HOOKS_OPERATION_S)
 
 
-def _minding_backlog(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
+def _limiting_retransmissions(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
     """Limit retransmissions, because all candidates query at once and would overload slow hooks."""
     return admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
 

@@ -33,7 +33,7 @@ class CapturedCommand(SupervisedCommand):
         self._service = OwnService(definition.with_service) if definition.with_service else None
         self._why_waiting = ""
 
-    def check_fit(self, session: Session, job: Job) -> None:
+    def check_eligible(self, session: Session, job: Job) -> None:
         """Raise NotFit unless the job's service is up here, with any files that the job needs of it."""
         if self._service is None:
             return

@@ -65,7 +65,7 @@ class Layout:
 
     def _add_service(self, role: str, seats: list[str], settled: Collection[str]) -> None:
         holders = {seat: str(self.view.tenure(seat).holder) for seat in seats}
-        standbys = self._fit_standbys(role, holders.values())
+        standbys = self._eligible_standbys(role, holders.values())
         self.load.update(holders.values())
         self.load.update(dict.fromkeys(standbys, 0))
         movable = set()
@@ -88,7 +88,7 @@ class Layout:
             frozenset(movable), targets, preferred_node if preferred_node in movable | targets else None
         )
 
-    def _fit_standbys(self, role: str, holders: Collection[str]) -> dict[str, int]:
+    def _eligible_standbys(self, role: str, holders: Collection[str]) -> dict[str, int]:
         """Return the priority of each node that could take the service over."""
         return {
             node: place.priority

@@ -172,14 +172,14 @@ class NodeChecks:
     def _service_not_up_elsewhere(self, view: View) -> Obstacle | None:
         """Object while a service is not up on its holder: this node may be the only one that can start it."""
         own_report = view.reports.get(self._node, NodeReport())
-        fit_here = {work.role: work for work in own_report.work if may_start_later(work)}
+        eligible_here = {work.role: work for work in own_report.work if may_start_later(work)}
         for node, report in view.reports.items():
             for work in report.work:
-                if node == self._node or work.role not in fit_here:
+                if node == self._node or work.role not in eligible_here:
                     continue
                 if view.lock(work.seat).holder == self._node:
                     continue  # the work may still be here, for which the evacuation has the better words
-                if state := _why_not_up(node, work, fit_here[work.role], view.registers):
+                if state := _why_not_up(node, work, eligible_here[work.role], view.registers):
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it is needed as a standby for {work.role}, which "
                         f"{state} on {node}",

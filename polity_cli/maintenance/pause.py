@@ -81,7 +81,7 @@ class Pause:
                 for_library="; force=True pauses a role before its first run",
             )
             raise error
-        seats = [self.role, *_further_seats(session, self.role, 1, soon())]
+        seats = [self.role, *_additional_seats(session, self.role, 1, soon())]
         view = read_view(session, seats)
         self.warnings = []
         for seat in seats:
@@ -100,7 +100,7 @@ class Pause:
     def _take_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
             return obstacle
-        others = _further_seats(session, self.role, self._seats, soon())
+        others = _additional_seats(session, self.role, self._seats, soon())
         return first_obstacle(self._take(session, seat) for seat in others)
 
     def _take(self, session: Session, seat: str) -> Obstacle | None:
@@ -233,7 +233,7 @@ def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tupl
         raise never_held(role)
     _check_resumable(session, role, deadline)
     was_paused = False
-    for seat in (*_further_seats(session, role, 1, deadline), role):
+    for seat in (*_additional_seats(session, role, 1, deadline), role):
         # Not released: the command that the pause has stopped may still run.
         outcome = session.recall(seat, holder=PAUSED, reason=reason or "resumed", deadline=deadline)
         decided(session, Purpose.RECALL, seat, outcome)
@@ -251,9 +251,9 @@ def _settle(session: Session, seat: str) -> Tenure:
     return decided(session, Purpose.RECALL, seat, session.recall(seat, term=0, final=True, deadline=soon()))
 
 
-def _further_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
+def _additional_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
     """Return the seats after the first, up to `seats`, and all that were ever used."""
     names = [seat_name(role, number) for number in range(1, MAX_SEATS + 1)]
     usable = [name for name in names if len(name.encode()) <= MAX_ROLE_BYTES]
-    _, *further = read_seats(session, role, usable, deadline).seats
-    return [seat.role for seat in further if seat.number <= seats or not seat.tenure.is_unused]
+    _, *additional = read_seats(session, role, usable, deadline).seats
+    return [seat.role for seat in additional if seat.number <= seats or not seat.tenure.is_unused]

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from polity_cli.client.seats import split_seat
-from polity_cli.consensus.history import HistoryEntry, unhealthy_spell
+from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import StillWorking
@@ -85,7 +85,7 @@ def why_idle(case: Case) -> str:
 
 def keeps_failing(case: Case) -> bool:
     """Return whether the service has failed repeatedly and has not recovered. One failure only moves it."""
-    failures = unhealthy_spell(case.log)
+    failures = unhealthy_streak(case.log)
     if len(failures) < 2:
         return False
     latest, previous, *_ = failures

@@ -113,7 +113,7 @@ class Rebalance:
             return self._hand_over(session, layout, self._plan[0])
         self._transfer = None
         if self.moves:
-            _wake_heirs(session, layout)
+            _wake_successors(session, layout)
         return None
 
     def _has_transfer_taken_effect(self, session: Session) -> bool:
@@ -161,7 +161,7 @@ def _seat_move(layout: Layout, move: Move) -> SeatMove:
     return SeatMove(layout.seat_of(move), move.source, move.target, is_preferred_node)
 
 
-def _wake_heirs(session: Session, layout: Layout) -> None:
+def _wake_successors(session: Session, layout: Layout) -> None:
     """Have the standbys order themselves for the new layout now (`run/spread.py`), and not in their time."""
     with suppress(NoQuorum, SerfError):
         for role in layout.roles:

@@ -39,7 +39,7 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
             suppress(SerfUnreachable),
             closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
         ):
-            while rejoiner.take_charge():
+            while rejoiner.try_lock():
                 had_quorum = rejoiner.view().has_quorum
                 # The round that finds a quorum also writes its addresses into the book.
                 if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):

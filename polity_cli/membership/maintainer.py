@@ -18,7 +18,7 @@ from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfUnreachable
 from polity_cli.membership.founding import found_if_planned
 from polity_cli.membership.observation import ask_about_unknown_voters, observe
 from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
-from polity_cli.membership.reconcile import is_due, reconcile, take_charge
+from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
@@ -87,7 +87,7 @@ class MembershipMaintainer:
                 ):
                     while not self._stopping.is_set() and (every_s := self._reconcile_every_s):
                         self._members_changed.clear()
-                        is_waiting = not rejoiner.take_charge() or rejoiner.call_absent()
+                        is_waiting = not rejoiner.try_lock() or rejoiner.call_absent()
                         self._members_changed.wait(RETRY_S if is_waiting else every_s)
             except (PolityError, OSError) as error:
                 if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is away
@@ -146,7 +146,7 @@ class MembershipMaintainer:
         self._has_replaceable = any(node.auto for node in session.members())
         if not is_regular and not self._has_replaceable:
             return True
-        self._lock = self._lock or take_charge(session, settings.state_dir)
+        self._lock = self._lock or try_lock(session, settings.state_dir)
         if is_regular:
             # A new host name now and a new card at the next boot must not add up to a copy.
             Identity(settings.state_dir, settings.namespace, session.node).follow()

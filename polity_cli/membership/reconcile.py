@@ -212,7 +212,7 @@ def reconcile_until_settled(
     def own_polity() -> bytes:
         return me.polity if (me := own_voter.identity(session)) else b""
 
-    lock = take_charge(session, state_dir) if limits.tend_every_s else None
+    lock = try_lock(session, state_dir) if limits.tend_every_s else None
     if lock is None:
         return False
     is_changed = False
@@ -230,7 +230,7 @@ def reconcile_until_settled(
         os.close(lock)
 
 
-def take_charge(session: Session, state_dir: str) -> int | None:
+def try_lock(session: Session, state_dir: str) -> int | None:
     """Take the lock that keeps the hook from starting a reconciliation. None if another process holds it."""
     path = file_of(state_dir, session.namespace, session.node, "reconciled")
     with suppress(OSError):

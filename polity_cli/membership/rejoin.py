@@ -141,7 +141,7 @@ class Rejoiner:
         if self._lock is not None:
             os.close(self._lock)
 
-    def take_charge(self) -> bool:
+    def try_lock(self) -> bool:
         """Return False while another process does this work for the node. Raises OSError."""
         if self._lock is None:
             self._lock = locks.acquire(self._file.lock_path, _LOCK_TIMEOUT_S)

@@ -60,7 +60,7 @@ class Incident(NamedTuple):
     """A Lamport time of the last change, so that no wrong clock decides what is forgotten."""
 
     @property
-    def to_tell(self) -> DeliveryStage:
+    def due_stage(self) -> DeliveryStage:
         return DeliveryStage.ALL if self.ended_at else DeliveryStage.BEGINNING
 
 
@@ -77,9 +77,9 @@ class Journal:
         self.open = [incident for incident in by_id.values() if not incident.ended_at]
         ended = [incident for incident in by_id.values() if incident.ended_at]
         told = [incident for incident in ended if incident.told == DeliveryStage.ALL]
-        untold = [incident for incident in ended if incident.told < DeliveryStage.ALL]
-        self._incidents = sorted([*self.open, *_newest(told), *_newest(untold)])
-        self.untold = [incident for incident in self if incident.told < incident.to_tell]
+        undelivered = [incident for incident in ended if incident.told < DeliveryStage.ALL]
+        self._incidents = sorted([*self.open, *_newest(told), *_newest(undelivered)])
+        self.undelivered = [incident for incident in self if incident.told < incident.due_stage]
         self.digest = _digest(self._incidents)
 
     def __iter__(self) -> Iterator[Incident]:
@@ -103,7 +103,7 @@ class Journal:
 
 def _combined(one: Incident, other: Incident) -> Incident:
     """Return what two copies of an incident know together. Their order does not matter."""
-    furthest = max(one, other, key=lambda copy: (copy.to_tell, copy.serial, copy))
+    furthest = max(one, other, key=lambda copy: (copy.due_stage, copy.serial, copy))
     return furthest._replace(told=max(one.told, other.told), serial=max(one.serial, other.serial))
 
 
@@ -115,7 +115,7 @@ def _newest(incidents: list[Incident]) -> list[Incident]:
 
 def _digest(incidents: Iterable[Incident]) -> str:
     """Hash how far each incident has come. Voters of all versions must get the same result."""
-    progress = [(one.id, int(one.to_tell), int(one.told), one.serial) for one in incidents]
+    progress = [(one.id, int(one.due_stage), int(one.told), one.serial) for one in incidents]
     return hashlib.sha256(ascii(progress).encode()).hexdigest()[:16]
 
 
@@ -136,7 +136,7 @@ def incidents_in(data: object) -> Iterator[Incident]:
             continue
         incident = Incident(**_valid_fields(fields))
         if incident.id:
-            yield incident._replace(told=DeliveryStage(min(incident.told, incident.to_tell)))
+            yield incident._replace(told=DeliveryStage(min(incident.told, incident.due_stage)))
 
 
 def _valid_fields(fields: Mapping[str, object]) -> dict[str, Any]:

@@ -105,7 +105,7 @@ def compose(
     return Message(subject, "\n".join([*texts, footer]), _LEVELS[entries[0].label])
 
 
-def trial(settings: NotifySettings, node: str) -> Message:
+def sample_message(settings: NotifySettings, node: str) -> Message:
     """Return the message of `polity notify test`."""
     text = _line(f"[{settings.name}] TEST {node} can send notifications", _SUBJECT_BYTES)
     return Message(text, text, "info")
@@ -175,8 +175,8 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
         return [f"{head} {incident.text}", incident.hint, f"Since {began}. {runbook}"]
     span = f"From {began} to {_time(incident.ended_at)}. {runbook}"
     if label is _Label.OVER:
-        aftermath = f"After that: {incident.outcome}" if incident.outcome else ""
-        return [f"{head} {incident.text}", aftermath, span]
+        follow_up = f"After that: {incident.outcome}" if incident.outcome else ""
+        return [f"{head} {incident.text}", follow_up, span]
     if incident.outcome:
         return [f"{head} {incident.outcome}", f"The problem was: {incident.text}", span]
     return [f"{head} resolved: {incident.text}", span]

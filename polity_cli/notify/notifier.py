@@ -46,7 +46,7 @@ class PeerState(NamedTuple):
     """Whether it has booted, and has met no voter that was up before (`outage.py`)."""
 
     @property
-    def is_sound_leader(self) -> bool:
+    def is_healthy_leader(self) -> bool:
         return self.leads and not self.is_blind
 
 
@@ -87,9 +87,9 @@ class Notifier:
     @property
     def may_send_heartbeat(self) -> bool:
         """Whether this node may send the heartbeat, which says that a problem would be reported."""
-        is_stuck = self.state.is_failing and bool(self.journal.untold)
+        is_stuck = self.state.is_failing and bool(self.journal.undelivered)
         lacks_url = bool(self.error) and not self._failures
-        return self.state.is_sound_leader and not is_stuck and not lacks_url
+        return self.state.is_healthy_leader and not is_stuck and not lacks_url
 
     def restore(self, journal: Journal) -> None:
         """Go on with the journal that this node has saved."""
@@ -98,7 +98,7 @@ class Notifier:
 
     def whom_to_ask(self, voters: Collection[str]) -> list[str]:
         """Return the leader alone if this voter merely follows, and else all other voters."""
-        leaders = [node for node, other in self._others.items() if other.is_sound_leader]
+        leaders = [node for node, other in self._others.items() if other.is_healthy_leader]
         merely_follows = self.state == PeerState()
         if merely_follows and len(leaders) == 1 and leaders[0] in voters:
             return leaders
@@ -114,10 +114,10 @@ class Notifier:
         if self.state.is_fresh and not all(other.is_fresh for other in others.values()):
             self.journal = self.journal.changed([self._outages.mark])
         self._show_freshness()
-        if has_recovered and not self.journal.untold:
+        if has_recovered and not self.journal.undelivered:
             self._forget_failures()  # the receiver was down, which says nothing against this node
         if not self.state.leads:
-            self._is_current = any(other.is_sound_leader for other in others.values())
+            self._is_current = any(other.is_healthy_leader for other in others.values())
             self._tracker.has_had_quorum |= self._is_current
         if asked_all:
             self.state = self.state._replace(leads=self._leader() == self._node)
@@ -143,7 +143,7 @@ class Notifier:
 
     def claim(self, now_s: float) -> bool:
         """Return whether this node wants to send, and if so, show that to the others."""
-        if not self.journal.untold:
+        if not self.journal.undelivered:
             self._gathered_at_s = inf
             return False
         gather_s = 0 if self.state.is_blind else _GATHER_S  # a blind node finds nothing more
@@ -158,16 +158,16 @@ class Notifier:
 
     def batch(self, now_s: float) -> list[Incident]:
         """Return what to send now, in one message. Unless that is nothing, call `delivered` or `failed`."""
-        if self.journal.untold and not any(other.is_sending for other in self._others.values()):
+        if self.journal.undelivered and not any(other.is_sending for other in self._others.values()):
             self._was_current = self._is_current
-            return self.journal.untold
+            return self.journal.undelivered
         self.state = self.state._replace(is_sending=False)
         self._retry_at_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both may have stepped back
         return []
 
     def delivered(self, batch: Sequence[Incident]) -> None:
         """Record that the receiver has the message."""
-        told = [incident._replace(told=incident.to_tell) for incident in batch]
+        told = [incident._replace(told=incident.due_stage) for incident in batch]
         if not (self._was_current and self._is_current):
             # The other side of a partition may have sent the all-clear before this message. A copy under a
             # new ID gets an all-clear of its own, so that the receiver's last word is true.

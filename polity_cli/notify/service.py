@@ -183,7 +183,7 @@ class NotifyService:
         self._notifier.see(snapshot, Moment(monotonic(), int(time())))
         if self._notifier.journal is before:
             return
-        for incident in sorted(set(self._notifier.journal.untold) - set(before)):
+        for incident in sorted(set(self._notifier.journal.undelivered) - set(before)):
             event = "is over" if incident.ended_at else "has lasted long enough"
             where = incident.role or incident.node or "the cluster"
             logger.debug("notify: a message is due, because %s of %s %s", incident.kind, where, event)

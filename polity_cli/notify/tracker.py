@@ -36,7 +36,7 @@ _RETRY_S = 30.0
 """Beyond --retry-delay: the election of the next attempt, in which the failed node lets others go first."""
 _FLAPPING_S = 3600
 """A problem that returns within an hour is likely to return again."""
-_CALM_S = 300.0, 1800.0
+_STABLE_S = 300.0, 1800.0
 """How long a problem that has returned must stay away: at first a few runs of a frequent job, then longer."""
 _RECENT_S = 900
 """Leaves a service time to start. An older take-over is no news, as when [notify] has just been set up."""
@@ -154,7 +154,7 @@ class Tracker:
     def _ended(self, journal: Journal, work: Work, gone: list[Incident], now: Moment) -> Iterator[Incident]:
         for incident in gone:
             since = self._gone_since[incident.id]
-            if now.s - since.s >= _calm_s(incident, journal):
+            if now.s - since.s >= _stable_s(incident, journal):
                 yield incident._replace(ended_at=max(1, since.at), outcome=outcome_of(incident, work))
 
     def _moves(
@@ -209,13 +209,13 @@ def _delay_for_retries_s(job: ScheduledJob, retries: Retries) -> float:
     return last.attempt * (retries.delay_s + _RETRY_S) + (last.attempt - 1) * took_s
 
 
-def _calm_s(incident: Incident, journal: Journal) -> float:
+def _stable_s(incident: Incident, journal: Journal) -> float:
     """Return how long a problem must be gone. That time grows each time that the problem returns."""
     earlier_ends = {old.ended_at for old in journal if old.subject == incident.subject}
     returns = sum(0 <= incident.began_at - ended_at < _FLAPPING_S for ended_at in earlier_ends)
     if returns == 0:
         return _CONFIRM_S
-    return backoff_s(returns, *_CALM_S)
+    return backoff_s(returns, *_STABLE_S)
 
 
 def _incident_of(move: TakeOver, now: Moment) -> Incident:

@@ -141,7 +141,7 @@ class Confirmer:
     def has_renewer(self) -> bool:
         return self._renewer is not None
 
-    def late_on_sound_paths_s(self, agent_heard_s: float) -> float:
+    def late_on_healthy_paths_s(self, agent_heard_s: float) -> float:
         """Return when to start a renewer if the agent sends nothing after `agent_heard_s`."""
         bounds = self.bounds
         agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.wait_limit_s)
@@ -298,7 +298,7 @@ class _HeartbeatThread:
         """Call `_help_late_roles` with deadlines that reflect the agent's reports on this heartbeat."""
         if heartbeat.expects_quorum:
             return self._help_late_roles(
-                lambda role: role.late_on_sound_paths_s(self._agent_heard_s),
+                lambda role: role.late_on_healthy_paths_s(self._agent_heard_s),
                 "the local `polity agent` is not responding",
             )
         why = f"its heartbeats do not reach a quorum; suspect connections: {sorted(heartbeat.doubted)}"

@@ -61,7 +61,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.nesting import is_inside_run
-from polity_cli.run.only_if import CheckFailed, check_fit
+from polity_cli.run.only_if import CheckFailed, check_eligible
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
@@ -182,7 +182,7 @@ class Run:
                         logger.debug("%s: giving up: %s", self.job.role, error)
                         raise
                     logger.debug("%s: will retry: %s", self.job.role, error)
-                    self._stand_back(error)
+                    self._prepare_next_attempt(error)
                 self._waiter.sleep(has_role=self.held is not None)
             raise not_started()
         except BaseException as error:
@@ -255,7 +255,7 @@ class Run:
                 return self._complete_hand_over(session, settings, self.held)
             if not self._choose_seat(session, settings):
                 return None
-            self._work.check_may_stand(session, self.job)
+            self._work.check_may_request(session, self.job)
             lock = self.local_lock.acquire(session, self.job, settings)
             self._work.prepare(self.job, session.node, lock)
             with self._waiter.admitted(session, Caller.CANDIDATE):
@@ -315,7 +315,7 @@ class Run:
             return False
         return isinstance(error, BadInput | Unfit | SlotTaken)
 
-    def _stand_back(self, error: PolityError) -> None:
+    def _prepare_next_attempt(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
         self._unlock()
         tenure = self._candidacy.lost_in
@@ -374,10 +374,10 @@ class Run:
     def _check_node(self, session: Session, policy: FailoverPolicy | None) -> None:
         """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
         # First, so that a drained node still reports whether it is healthy.
-        check_fit(policy, session.node, self._stop)
+        check_eligible(policy, session.node, self._stop)
         deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
-        self._work.check_fit(session, self.job)
+        self._work.check_eligible(session, self.job)
         self._check_no_shutdown(ask_systemd=False)
 
     def _check_no_shutdown(self, *, ask_systemd: bool) -> None:
@@ -551,8 +551,8 @@ class Run:
     def _release_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
         """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
         try:
-            check_fit(settings.failover_of(self._role), self.node, self._stop)
-            self._work.check_fit(session, self.job)
+            check_eligible(settings.failover_of(self._role), self.node, self._stop)
+            self._work.check_eligible(session, self.job)
             self._check_no_shutdown(ask_systemd=True)
         except NotFit:
             self._release(held, NOT_STARTED, released=True, spares_slot=True)

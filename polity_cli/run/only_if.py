@@ -25,7 +25,7 @@ def check_failed(text: str, why: str, hint: str) -> CheckFailed:
     return error
 
 
-def check_fit(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
+def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
     if policy is None or not policy.only_if:
         return

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from time import time
 
 from polity_cli.client.session import Session
-from polity_cli.consensus.history import HistoryEntry, unhealthy_spell
+from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy
 from polity_cli.run.job import Job
@@ -45,16 +45,16 @@ def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
 
     The delay counts from the start of the last run, so a service that ran for a while restarts immediately.
     """
-    spell = unhealthy_spell(log)
-    if len(spell) < 2 or spell[0] != log[0]:
+    streak = unhealthy_streak(log)
+    if len(streak) < 2 or streak[0] != log[0]:
         return 0.0
-    terms = {end.term - 1 for end in spell}
+    terms = {end.term - 1 for end in streak}
     runs = [entry for entry in log if entry.term in terms]
     if not runs:
         return 0.0
     has_tried = any(run.holder == node for run in runs)
-    if not has_tried and len(spell) < _EVERYWHERE:
+    if not has_tried and len(streak) < _EVERYWHERE:
         return 0.0
-    whole_s = backoff_s(len(spell) - 1, _FIRST_S, _LONGEST_S)
+    whole_s = backoff_s(len(streak) - 1, _FIRST_S, _LONGEST_S)
     left_s = max(0.0, runs[0].at + whole_s - now)
     return min(left_s, whole_s)  # the voters' clocks may be ahead

@@ -367,11 +367,11 @@ class Seats:
             self._silences = 0
             if self._quorum_s:
                 self._time_answers(max(self._quorum_s, monotonic() - started_s))
-            self._list_further_seats(session, deadline)
+            self._list_additional_seats(session, deadline)
         for seat in self.all:
             self._note_heartbeats(session, seat, deadline)
 
-    def _list_further_seats(self, session: Session, deadline: Deadline) -> None:
+    def _list_additional_seats(self, session: Session, deadline: Deadline) -> None:
         """Ask the voters for one list, and about a single seat only if its lease may be over."""
         first, *others = self.all
         if not others:

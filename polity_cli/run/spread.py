@@ -72,26 +72,28 @@ class CandidateQueue(NamedTuple):
     last_ticket: int
 
 
-def even_heirs(successions: Collection[CandidateQueue], own_services: Mapping[str, int]) -> dict[str, str]:
+def balanced_successors(
+    successions: Collection[CandidateQueue], own_services: Mapping[str, int]
+) -> dict[str, str]:
     """Return the best first standby for each seat of one holder. `own_services` is each node's current load.
 
     All standbys compute the same result, so only as many move back as necessary. The most recently changed
     queues are adjusted first, because their standbys have just been woken by a notification.
     """
-    heirs = {succession.seat: succession.standbys[0] for succession in successions}
-    load = Counter(own_services) + Counter(heirs.values())
+    successors = {succession.seat: succession.standbys[0] for succession in successions}
+    load = Counter(own_services) + Counter(successors.values())
     newest_first = sorted(successions, key=lambda succession: (-succession.last_ticket, succession.seat))
     has_changed = True
     while has_changed:
         has_changed = False
         for seat, standbys, _ in newest_first:
             lightest = min(standbys, key=load.__getitem__)
-            if load[heirs[seat]] - load[lightest] >= 2:
-                load[heirs[seat]] -= 1
+            if load[successors[seat]] - load[lightest] >= 2:
+                load[successors[seat]] -= 1
                 load[lightest] += 1
-                heirs[seat] = lightest
+                successors[seat] = lightest
                 has_changed = True
-    return heirs
+    return successors
 
 
 class StandbyBalancer:
@@ -118,10 +120,12 @@ class StandbyBalancer:
         self._note_change(queue, is_local=seats.is_local)
         if monotonic() < self._count_at_s:
             return False
-        heir = self._count(session)
-        if heir == session.node:
+        successor = self._count(session)
+        if successor == session.node:
             return False
-        logger.debug("%s: moving to the end of the queue, because %s has fewer services", self._role, heir)
+        logger.debug(
+            "%s: moving to the end of the queue, because %s has fewer services", self._role, successor
+        )
         self._stepped_s = monotonic()
         return True
 
@@ -145,22 +149,22 @@ class StandbyBalancer:
         self._count_at_s = monotonic() + pause_s
         self.wake_at_s = self._count_at_s if pause_s < LONGEST_SLEEP_S else inf
         if tenures is not None:
-            return self._best_heir(session, tenures, deadline)
+            return self._best_successor(session, tenures, deadline)
         if session.has_agent:  # this many queries would overload hooks
             with suppress(NoQuorum):
-                return self._best_heir_by_quorum(session, deadline)
+                return self._best_successor_by_quorum(session, deadline)
         return session.node
 
-    def _best_heir_by_quorum(self, session: Session, deadline: Deadline) -> str:
+    def _best_successor_by_quorum(self, session: Session, deadline: Deadline) -> str:
         """Return the best heir as a quorum sees it. Each queue costs a query, so only a change reads them."""
         tenures = session.holders(deadline=deadline)
         before = self._holders
         self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}
         if self._counts > 1 and self._holders == before:
             return session.node
-        return self._best_heir(session, tenures, deadline)
+        return self._best_successor(session, tenures, deadline)
 
-    def _best_heir(self, session: Session, tenures: Mapping[str, Tenure], deadline: Deadline) -> str:
+    def _best_successor(self, session: Session, tenures: Mapping[str, Tenure], deadline: Deadline) -> str:
         services = services_in(tenures)
         if self._role not in services or len(services) == 1:
             return session.node
@@ -172,7 +176,7 @@ class StandbyBalancer:
         ]
         successions = _successions(session, holder, seats, uses_in(tenures), deadline)
         own_services = Counter(tenure.holder for tenure in services.values() if tenure.holder)
-        return even_heirs(successions, own_services).get(self._role, session.node)
+        return balanced_successors(successions, own_services).get(self._role, session.node)
 
 
 def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:

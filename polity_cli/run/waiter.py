@@ -16,7 +16,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
-from polity_cli.client.seats import all_held, note_on_quorum, seats_to_stand_for
+from polity_cli.client.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import Tenure
@@ -94,7 +94,7 @@ class Waiter:
         """Why this run does not have the role; None before its first attempt."""
         self._asked_s = -inf
         """When a quorum last said who holds the seats."""
-        self._fit_s = -inf
+        self._eligible_s = -inf
         """When the node last passed its eligibility check."""
         self._pause_until_s = -inf
         """`sleep` ignores notifications until this time."""
@@ -153,19 +153,21 @@ class Waiter:
             on_wait=self._frontend.show_progress,
         )
 
-    def choose_seat(self, session: Session, job: Job, priority: int, check_fit: Callable[[], None]) -> int:
+    def choose_seat(
+        self, session: Session, job: Job, priority: int, check_eligible: Callable[[], None]
+    ) -> int:
         """Return the number of the seat to request now, or 0 if the run should `sleep`.
 
-        `check_fit` raises NotFit if this node may not take the role. Raises PolityError, also when the job
-        has waited as long as it may.
+        `check_eligible` raises NotFit if this node may not take the role. Raises PolityError, also when the
+        job has waited as long as it may.
         """
         if self._seats is not None and self._seat and not self._backoff.failures:
             self._seats.note_quorum(session.answer_s)
         self._seat = 0
         self._node = session.node
-        check_fit = cache(check_fit)  # `only_if` runs once for each attempt
+        check_eligible = cache(check_eligible)  # `only_if` runs once for each attempt
         if self._seats is None:
-            check_fit()
+            check_eligible()
             self._seats = Seats(session, job)
             self._job = job
         self._follow_priority(session, self._seats, priority)
@@ -174,9 +176,9 @@ class Waiter:
             self._check_limit()
             self._poll_at_s = check_at_s
             return 0
-        seat = self._look(session, self._seats, priority, check_fit)
+        seat = self._look(session, self._seats, priority, check_eligible)
         if seat:
-            check_fit()
+            check_eligible()
             self._seat = seat
         return seat
 
@@ -328,7 +330,7 @@ class Waiter:
 
     # Looking at the seats
 
-    def _look(self, session: Session, seats: Seats, priority: int, check_fit: Callable[[], None]) -> int:
+    def _look(self, session: Session, seats: Seats, priority: int, check_eligible: Callable[[], None]) -> int:
         """Perform any due queue maintenance. Return the number of the seat to request now, or 0."""
         is_first_poll = self._why is None
         while not self._frontend.stop.is_set():
@@ -360,9 +362,9 @@ class Waiter:
                 raise all_held(session, seats.as_last_held(), takes_over=self._job.takes_over)
 
             renew_at_s = self._renew_at_s(seats)
-            if self._place is not None and now_s >= min(renew_at_s, self._fit_s + LONGEST_SLEEP_S):
-                check_fit()
-                self._fit_s = monotonic()
+            if self._place is not None and now_s >= min(renew_at_s, self._eligible_s + LONGEST_SLEEP_S):
+                check_eligible()
+                self._eligible_s = monotonic()
                 if now_s >= renew_at_s:
                     self._renew(session, self._place, seats)
                 continue
@@ -431,7 +433,7 @@ class Waiter:
 
     def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
         self._close_follower()  # the agent knows the old place
-        self._fit_s = monotonic()
+        self._eligible_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
         self._balancer = (
             StandbyBalancer(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
@@ -530,7 +532,7 @@ class Waiter:
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
         """Query several seats, and show any warnings once. Returns None if a seat is free."""
         job = self._job
-        seating = seats_to_stand_for(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
+        seating = seats_to_request(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
         for state, seat in zip(seats.all, seating.seats, strict=True):
             state.note(seat.tenure)
         self.messages.note_once("others", seating.note_on_others())

@@ -96,10 +96,10 @@ class RunWork:
     A Python block uses this base class unchanged, because the application runs the code itself.
     """
 
-    def check_fit(self, session: Session, job: Job) -> None:
+    def check_eligible(self, session: Session, job: Job) -> None:
         """Raise NotFit if the work cannot be done on this node now. Raises PolityError."""
 
-    def check_may_stand(self, session: Session, job: Job) -> None:
+    def check_may_request(self, session: Session, job: Job) -> None:
         """Raise Busy if the run should leave the job's seat alone for now. Raises PolityError."""
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:

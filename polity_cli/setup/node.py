@@ -28,14 +28,14 @@ class SetupRequest(NamedTuple):
 
 
 class NodeSetup(NamedTuple):
-    """`remarks` tell the operator of choices that may be wrong."""
+    """`notes` tell the operator of choices that may be wrong."""
 
     name: str
     address: GossipAddress
     has_agent: bool
     votes: bool
     has_http: bool
-    remarks: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddress | None) -> NodeSetup:
@@ -56,9 +56,9 @@ def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddres
     name = check_name(_name(machine, request.name), "node name", MAX_NODE_BYTES)
     current = _current_address(machine)
     address = _address(machine, request.address, current, seed)
-    remark = own_address.remark(address.host, is_guess=request.address is None and current is None)
-    remarks = (*([remark] if remark else []), *_stale_listeners(machine, address))
-    return NodeSetup(name, address, has_agent, votes, request.has_http, remarks)
+    note = own_address.note(address.host, is_guess=request.address is None and current is None)
+    notes = (*([note] if note else []), *_stale_listeners(machine, address))
+    return NodeSetup(name, address, has_agent, votes, request.has_http, notes)
 
 
 def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[str]:

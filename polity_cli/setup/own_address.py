@@ -73,7 +73,7 @@ def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | No
     return GossipAddress(_best(found, near).host, port)
 
 
-def remark(host: str, *, is_guess: bool) -> str:
+def note(host: str, *, is_guess: bool) -> str:
     """Return what the operator should know about the node's address; "" if it leaves no doubt."""
     own = own_addresses()
     chosen = next((each for each in own if each.host == host), None)

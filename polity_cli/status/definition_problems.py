@@ -75,14 +75,14 @@ def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
     """Return the words for each option, by name and node."""
     options = {found.node: options_of(found.work) for found in reported if found.work.options}
     names = dict.fromkeys(name for own in options.values() for name in own)
-    return {name: _in_words({node: own.get(name) for node, own in options.items()}) for name in names}
+    return {name: _value_labels({node: own.get(name) for node, own in options.items()}) for name in names}
 
 
-def _in_words(values: Mapping[str, OptionValue | None]) -> dict[str, str]:
+def _value_labels(values: Mapping[str, OptionValue | None]) -> dict[str, str]:
     """Return a label for each node's value. Hashes stay hidden, because notifications leave the cluster."""
     labels: dict[str, str] = {}
     for value in values.values():
         if value is not None and value.digest not in labels:
-            is_telling = value.text and value.text not in (_UNSET, *labels.values())
-            labels[value.digest] = value.text if is_telling else f"variant {len(labels) + 1}"
+            is_distinctive = value.text and value.text not in (_UNSET, *labels.values())
+            labels[value.digest] = value.text if is_distinctive else f"variant {len(labels) + 1}"
     return {node: _UNSET if value is None else labels[value.digest] for node, value in values.items()}

@@ -261,11 +261,11 @@ def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[P
     """Warn of an added job with fewer than two fit nodes. A line in a crontab may just not have run yet."""
     if facts.origin != Origin.TIMER or facts.may_be_elsewhere:
         return
-    fit = [found.node for found in with_job if not found.why_unfit and not found.is_drained]
-    if len(fit) >= 2:
+    eligible = [found.node for found in with_job if not found.why_unfit and not found.is_drained]
+    if len(eligible) >= 2:
         return
     text = f"no node can run {facts.role}"
-    if fit:
-        text = f"only {fit[0]} can run {facts.role}, so the job stops if that node fails"
+    if eligible:
+        text = f"only {eligible[0]} can run {facts.role}, so the job stops if that node fails"
     hint = "repair or undrain its other nodes, or run the same `polity job add` on another node"
     yield Problem(Level.WARNING, ProblemKind.ONE_NODE, facts.role, text, hint)

@@ -9,7 +9,7 @@ from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 
 _LOSSES = 3
 _WITHIN_S = 3600
-_CALM_S = 1800
+_STABLE_S = 1800
 """The warning lasts this long after the latest loss: longer than a notification waits by default."""
 
 
@@ -30,7 +30,7 @@ def _recent_losses(seat: SeatFacts, now_s: float) -> list[WorkInterruption]:
     if seat.tenure.is_paused or seat.tenure.exit_code == 0:
         return []
     losses = [found for found in interruptions(seat.log) if found.ending.is_lost_lease]
-    if not losses or abs(now_s - losses[-1].at) > _CALM_S:
+    if not losses or abs(now_s - losses[-1].at) > _STABLE_S:
         return []
     return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _WITHIN_S]
 

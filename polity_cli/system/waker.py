@@ -13,25 +13,25 @@ class Waker:
 
     def __init__(self) -> None:
         self._alarm = Alarm()
-        self._ear, self._mouth = socket.socketpair()
+        self._read_end, self._write_end = socket.socketpair()
 
     def wake(self, *_: object) -> None:
         """End the sleep, or else the next one. Any thread or signal handler may call this, at any time."""
         with suppress(OSError):
-            self._mouth.send(b".", socket.MSG_DONTWAIT)
+            self._write_end.send(b".", socket.MSG_DONTWAIT)
 
     def sleep_until(self, at_s: float, *fds: int) -> set[int]:
         """Sleep until this time, by `boottime_s`, or until any of `fds` is readable. Returns those."""
         self._alarm.set(min(at_s, boottime_s() + DAY_S))
         ready = select.poll()
-        for fd in (self._alarm.fileno(), self._ear.fileno(), *fds):
+        for fd in (self._alarm.fileno(), self._read_end.fileno(), *fds):
             ready.register(fd, select.POLLIN)
         found = {fd for fd, _ in ready.poll()}
         with suppress(BlockingIOError):
-            self._ear.recv(4096, socket.MSG_DONTWAIT)
+            self._read_end.recv(4096, socket.MSG_DONTWAIT)
         return found.intersection(fds)
 
     def close(self) -> None:
-        self._mouth.close()
-        self._ear.close()
+        self._write_end.close()
+        self._read_end.close()
         self._alarm.close()

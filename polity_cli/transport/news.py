@@ -147,7 +147,7 @@ class News:
         self._node = node
         self._lock = threading.Lock()
         self._link: AgentLink | None = None
-        self._bell = -1
+        self._event_fd = -1
         """An eventfd(2) that interrupts the reader."""
         self._retry_at_s = 0.0
         self._failures = 0
@@ -229,8 +229,8 @@ class News:
 
     def _wake(self, subscription: Subscription) -> None:
         """Wake the subscription's thread. This takes no lock, because `Stop.set` calls it."""
-        if self._reader is subscription and self._bell >= 0:
-            os.eventfd_write(self._bell, 1)
+        if self._reader is subscription and self._event_fd >= 0:
+            os.eventfd_write(self._event_fd, 1)
         subscription.wakeup.wake()
 
     def _connect(self) -> None:
@@ -241,10 +241,10 @@ class News:
         link = None
         try:
             with suppress(OSError):
-                if self._bell < 0:
-                    self._bell = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+                if self._event_fd < 0:
+                    self._event_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
                     # Exit handlers may still use it.
-                    weakref.finalize(self, os.close, self._bell).atexit = False
+                    weakref.finalize(self, os.close, self._event_fd).atexit = False
                 link = AgentLink(self._agent)
         finally:
             with self._lock:
@@ -266,7 +266,7 @@ class News:
 
     def _read(self, link: AgentLink, timeout_s: float) -> None:
         readable = select.poll()
-        readable.register(self._bell, select.POLLIN)
+        readable.register(self._event_fd, select.POLLIN)
         with self._lock:
             if link is not self._link:
                 return
@@ -278,7 +278,7 @@ class News:
             if link is self._link and not link.is_open:
                 self._disconnect()
         with suppress(BlockingIOError):
-            os.eventfd_read(self._bell)
+            os.eventfd_read(self._event_fd)
 
     def _take(self, number: int, answer: bytes | None) -> None:
         if number == self._last_cancel:  # this agent ends subscriptions only with their connection

@@ -12,7 +12,7 @@ from polity_cli.client.waiters import (
     unfit_nodes,
 )
 from polity_cli.consensus.drain_marks import roles_in
-from polity_cli.consensus.lease_list import may_be_cut
+from polity_cli.consensus.lease_list import may_be_truncated
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.places import KEY_LENGTH, Place, in_serving_order, is_place, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
@@ -66,7 +66,7 @@ def with_all_queues(session: Session, view: View, deadline: Deadline) -> View:
     lists = _list_leases(session, tenures, deadline.within(min(_LIST_S, deadline.left_s() / 2)))
     terms = {(lease.role, lease.term) for leases in lists for lease in leases}
     renewed = {seat for seat, tenure in tenures.items() if (seat, tenure.term) in terms}
-    if lists and not may_be_cut(lists[0], RESPONSE_BYTES):
+    if lists and not may_be_truncated(lists[0], RESPONSE_BYTES):
         places = _places_by_key(lists[0])
         queues = {seat: places.get(key_of(seat), ()) for seat in tenures}
         notes = {

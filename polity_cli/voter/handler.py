@@ -253,7 +253,7 @@ def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
     # Send as many tenures as fit. A single tenure always fits, however long it is.
     for count in range(min(len(found), _TENURES_PER_REPLY), -1, -1):
         more = count < len(found)
-        page = tuple(history.whole_terms(found[:count], more))
+        page = tuple(history.complete_terms(found[:count], more))
         try:
             reply = m.TenureList(query.attempt, me.voter, me.polity, me.epoch, page, more, me.serial)
             codec.encode(reply)

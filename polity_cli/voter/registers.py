@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from polity_cli.consensus import horizon
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
-from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_spell
+from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
 from polity_cli.consensus.messages import Register, RoleBallots
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, MAX_TERM, Tenure
 from polity_cli.voter.database import LedgerDb
@@ -160,9 +160,9 @@ def save(
         if changed[role].tenure.slot:
             db.execute(_TRIM_ALL_BUT_SLOTS, (role, role, oldest))
         elif db.execute(_HAS_OLD_UNHEALTHY, (role, oldest)) and (
-            spell := unhealthy_spell(history(db, role, MAX_TERM, -1))
+            streak := unhealthy_streak(history(db, role, MAX_TERM, -1))
         ):  # the first failure of a service often names the cause of all later ones
-            db.execute(_TRIM_ALL_BUT_RUN, (role, oldest, spell[-1].term, spell[-1].term))
+            db.execute(_TRIM_ALL_BUT_RUN, (role, oldest, streak[-1].term, streak[-1].term))
         else:
             db.execute(_TRIM_HISTORY, (role, oldest))
 

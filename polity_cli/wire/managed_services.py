@@ -142,7 +142,7 @@ class RoleResources(NamedTuple):
         works = list(reports)
         disks = {disk for work in works for disk in disks_in(work)}
         return RoleResources(
-            disks=sorted(disk for disk in disks if not any(_tells_more(other, disk) for other in disks)),
+            disks=sorted(disk for disk in disks if not any(_has_more_detail(other, disk) for other in disks)),
             ips={member.partition("/")[0] for work in works for member in work.members if "/" in member},
             is_fenced=any(work.fence != Fence.NONE for work in works),
         )
@@ -159,6 +159,6 @@ class RoleResources(NamedTuple):
                     yield Overlap(disk.unit, match, is_allowed, disk.is_share)
 
 
-def _tells_more(one: Disk, other: Disk) -> bool:
+def _has_more_detail(one: Disk, other: Disk) -> bool:
     """Return whether `one` is `other` with further facts. Of a disk on LVM, only a holder reads the UUID."""
     return one != other and other in (Disk(one.unit), Disk(one.unit, one.source))

@@ -46,8 +46,8 @@ def check_chapters(seen):
     assert job.count("$ polity run backup") == 3
     assert job.splitlines().count("     backing up") == 1
     assert re.findall(r"(\w+) \| serving in term (\d+)", service) == [("n3", "1")]
-    [(heir, term)] = re.findall(r"(\w+) \| serving in term (\d+)", take_over)
-    assert heir == "n1"
+    [(successor, term)] = re.findall(r"(\w+) \| serving in term (\d+)", take_over)
+    assert successor == "n1"
     assert f"n1 holds web (term {term})" in take_over.partition("$ polity who web")[2]
     # A holder that had given the role back would be replaced at once, not after most of its lease.
     assert float(re.search(r"back on n1 ([\d.]+) s after n3 died", take_over)[1]) >= 1

@@ -128,7 +128,7 @@ def test_a_departed_voter_is_contacted_only_after_the_quorum_is_lost(group):
     assert ask(n1, "voters", "--ready").code == NO
     n1.kill_voter()
     with n1.serf() as serf, closing(Rejoiner(serf, str(n1.state_dir), "polity")) as rejoiner:
-        assert rejoiner.take_charge()
+        assert rejoiner.try_lock()
         assert not rejoiner.call_absent()
         n2.leave()
         wait_for(lambda: n1.members()["n2"] == "left", TIMEOUT_S, "n2 to leave")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.consensus.history import HistoryEntry, cut_of, entry_of, merged, missing, whole_terms
+from polity_cli.consensus.history import HistoryEntry, complete_terms, cut_of, entry_of, merged, missing
 from polity_cli.consensus.tenure import VACANT, Tenure
 
 ONE = VACANT.filled_by("n1", b"claim--1", "7")
@@ -91,7 +91,7 @@ def test_pages_of_any_length_give_the_complete_log(heights: list[int], sizes: li
         for voter, size in zip(voters, sizes * 3, strict=False):
             left = [entry for entry in voter if entry.term < before]
             more = len(left) > size
-            answers.append((whole_terms(left[:size], more), more))
+            answers.append((complete_terms(left[:size], more), more))
         before = cut_of(answers)
         pages += [[entry for entry in page if entry.term >= before] for page, _ in answers]
         asks += 1
@@ -103,7 +103,7 @@ def test_pages_of_any_length_give_the_complete_log(heights: list[int], sizes: li
 
 def test_a_page_ends_between_terms_unless_it_has_only_one() -> None:
     page = [announced(THREE), announced(TWO), taken(ONE), taken(RIVAL)]
-    assert whole_terms(page, False) == page
-    assert whole_terms(page, True) == page[:2]
-    assert whole_terms(page[2:], True) == page[2:]
-    assert whole_terms([], True) == []
+    assert complete_terms(page, False) == page
+    assert complete_terms(page, True) == page[:2]
+    assert complete_terms(page[2:], True) == page[2:]
+    assert complete_terms([], True) == []

@@ -103,13 +103,13 @@ def test_supervisors_of_an_earlier_release_inherit_give_and_take_services(site):
     add(db1, roles, source=source)
     add(db2, roles)
 
-    def heirs():
+    def successors():
         return [answer(db2, f"who {role}")["waiting"][0] for role in roles]
 
     # A rebalance ignores the heirs, and old standbys never step back. So the spread stays even only if db3 is
     # the heir of the service that it is about to take. Timing would decide which two db2 leaves to it.
     add(db3, ["dns", "shop"], source=source)
-    wait_for(lambda: heirs() == ["db2", "db2", "db3", "db3"], 60, "the heirs")
+    wait_for(lambda: successors() == ["db2", "db2", "db3", "db3"], 60, "the heirs")
     add(db3, ["web", "mail"], source=source)
     assert moves(answer(db2, "rebalance")) == [("mail", "db2"), ("shop", "db3")]
     assert load(site, roles) == {"db1": 2, "db2": 1, "db3": 1}

@@ -34,9 +34,9 @@ def command_with(
 def test_a_job_stands_only_where_its_service_is_up(
     phase: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    command_with("up", monkeypatch).check_fit(SESSION, RUN)
+    command_with("up", monkeypatch).check_eligible(SESSION, RUN)
     with pytest.raises(NotFit, match="db is not up on db1"):
-        command_with(phase, monkeypatch).check_fit(SESSION, RUN)
+        command_with(phase, monkeypatch).check_eligible(SESSION, RUN)
 
 
 def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch, tmp_path) -> None:
@@ -56,7 +56,7 @@ def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch
 
 def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NotFit, match="does not exist on this node"):
-        command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_fit(SESSION, RUN)
+        command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_eligible(SESSION, RUN)
 
 
 @pytest.mark.parametrize(
@@ -86,6 +86,6 @@ def test_the_news_of_a_crash_may_come_after_the_end_of_the_job(
     monkeypatch.setattr(with_service, "start_thread", Mock())
     monkeypatch.setattr(with_service, "sleep", Mock())
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
-    command.check_fit(SESSION, RUN)
+    command.check_eligible(SESSION, RUN)
     held = Mock(job=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))
     assert command.run(held).unhealthy == why

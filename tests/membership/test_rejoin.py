@@ -82,7 +82,7 @@ class Serf:
         self.show(alive, **others)
         self.joined = []
         with closing(rejoin.Rejoiner(self, str(self.folder), "polity")) as rejoiner:
-            assert rejoiner.take_charge()
+            assert rejoiner.try_lock()
             rejoiner.call_absent()
         return " ".join(sorted(self.joined))
 
@@ -172,7 +172,7 @@ def test_a_new_voter_asks_for_the_address_of_a_voter_that_it_has_never_seen(serf
 def test_an_address_that_nobody_knows_is_not_asked_for_in_each_round(serf):
     serf.show("n1 n2")
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
-        rejoiner.take_charge()
+        rejoiner.try_lock()
         assert [rejoiner.call_absent() for _ in range(3)] == [False] * 3
     assert len(serf.asked) == 1
 
@@ -200,7 +200,7 @@ def test_a_slow_name_holds_up_no_other_call_and_counts_in_a_later_round(serf, mo
     monkeypatch.setattr(socket, "getaddrinfo", slowly)
     serf.show("n1")
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
-        rejoiner.take_charge()
+        rejoiner.try_lock()
         rejoiner.call_absent()
         assert sorted(serf.joined) == ["n2", "n3"]
         answered.set()
@@ -242,7 +242,7 @@ def test_one_process_of_a_node_calls(serf):
         closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as first,
         closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as second,
     ):
-        assert (first.take_charge(), second.take_charge()) == (True, False)
+        assert (first.try_lock(), second.try_lock()) == (True, False)
 
 
 def test_a_copied_disk_calls_nobody(serf, hardware):

@@ -116,7 +116,7 @@ def a_running_retry_is_not_awaited(patch):
 
 @found_by("flapping")
 def earlier_returns_do_not_count(patch):
-    _wrap(patch, tracker, "_calm_s", lambda shipped, incident, journal: shipped(incident, ()))
+    _wrap(patch, tracker, "_stable_s", lambda shipped, incident, journal: shipped(incident, ()))
 
 
 @found_by("lost_quorum")

@@ -16,7 +16,9 @@ def test_an_incident_that_ends_while_its_beginning_is_sent_still_needs_its_all_c
         Incident("a", told=DeliveryStage.BEGINNING, serial=3),
     )
     for order in permutations(versions):
-        assert Journal(order).untold == [Incident("a", ended_at=5, told=DeliveryStage.BEGINNING, serial=3)]
+        assert Journal(order).undelivered == [
+            Incident("a", ended_at=5, told=DeliveryStage.BEGINNING, serial=3)
+        ]
 
 
 def test_only_incidents_of_an_earlier_change_are_forgotten():
@@ -35,5 +37,5 @@ def test_any_data_gives_a_journal_that_can_be_stored_and_told():
         rows = [{key: rng.choice(values) for key in (*Incident._fields, "new")} for _ in range(20)]
         journal = Journal(incidents_in([*rows, *values])).changed([Incident("sound")])
         assert Journal(incidents_in(decode(encode({"i": journal.data()}))["i"])).digest == journal.digest
-        assert len(compose(journal.untold, journal.open, NotifySettings(), "n1").text.encode()) < 4096
+        assert len(compose(journal.undelivered, journal.open, NotifySettings(), "n1").text.encode()) < 4096
     assert not any(list(incidents_in(value)) for value in values)

@@ -174,7 +174,7 @@ def test_the_leader_may_die_at_any_moment():
     for seconds in range(0, 22, 2):
         world = World(seconds)
         world.show(seconds, error())
-        is_in_doubt = world.told and any(it.journal.untold for it in world.up.values())
+        is_in_doubt = world.told and any(it.journal.undelivered for it in world.up.values())
         world.kill(world.leader)
         world.run(30)
         assert world.show(30) == ["FAIL", "OK"] or (is_in_doubt and world.told == ["FAIL", "FAIL", "OK"])
@@ -290,7 +290,7 @@ def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(fir
         world.start(*(it for it in names if it not in world.up))
         world.cut, world.hung, world.mute = set(), set(), set()
         world.show(100)
-        while any(it.journal.open or it.journal.untold for it in world.up.values()):
+        while any(it.journal.open or it.journal.undelivered for it in world.up.values()):
             assert world.now_s < 3000, seed
             world.run(20)
         for number in range(6):

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.errors import NotFit
-from polity_cli.run.only_if import check_fit
+from polity_cli.run.only_if import check_eligible
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
@@ -14,7 +14,7 @@ from polity_cli.system.threads import run_in_thread
 def test_a_failure_counts_in_any_thread_although_sigchld_is_ignored():
     def check(command):
         policy = FailoverPolicy("web", only_if=(command,))
-        run_in_thread("check", lambda: check_fit(policy, "n1", Stop())).result(20)
+        run_in_thread("check", lambda: check_eligible(policy, "n1", Stop())).result(20)
 
     before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:

@@ -7,17 +7,17 @@ from random import Random
 import pytest
 
 from polity_cli.config.failover import MAX_PRIORITY
-from polity_cli.run.spread import CandidateQueue, even_heirs, priority_of
+from polity_cli.run.spread import CandidateQueue, balanced_successors, priority_of
 
 
 def settle(queues, own_services, rng):
     """Let heirs step back, several at once and in any order, until none would. Returns the heirs' loads."""
     tickets = count(100)
     for _ in range(200):
-        heirs = even_heirs(queues.values(), own_services)
-        willing = [queue for queue in queues.values() if heirs[queue.seat] != queue.standbys[0]]
+        successors = balanced_successors(queues.values(), own_services)
+        willing = [queue for queue in queues.values() if successors[queue.seat] != queue.standbys[0]]
         if not willing:
-            return Counter(own_services) + Counter(heirs.values())
+            return Counter(own_services) + Counter(successors.values())
         for seat, (first, *others), _ in rng.sample(willing, rng.randint(1, len(willing))):
             queues[seat] = CandidateQueue(seat, [*others, first], next(tickets))
     raise AssertionError("the heirs keep stepping back")
@@ -52,7 +52,7 @@ def test_the_queues_come_to_rest_and_no_take_over_disturbs_them():
         for seat in rng.sample(sorted(queues), len(queues)):
             own_services[queues.pop(seat).standbys[0]] += 1
             firsts = {queue.seat: queue.standbys[0] for queue in queues.values()}
-            assert even_heirs(queues.values(), own_services) == firsts, seed
+            assert balanced_successors(queues.values(), own_services) == firsts, seed
 
 
 def test_the_home_is_first_and_an_unfit_node_last_whatever_their_priorities():

@@ -40,7 +40,7 @@ def join(tmp_path, monkeypatch, hardware):
             clone.move_inherited_files(machine, machine.original)
         services.write_files(machine, changes)
         services.claim_machine(machine, node)
-        run.remarks = node.remarks
+        run.notes = node.notes
         return node.name
 
     assert run("127.0.0.3") == "db3"
@@ -143,5 +143,5 @@ def test_a_table_with_the_former_address_is_pointed_out(join, hardware, tmp_path
     (tmp_path / "polity.toml").write_text('state_dir = "state"\n[http]\nlisten = "127.0.0.3:7380"\n')
     hardware(**change)
     join(new_node=bool(change))
-    (remark,) = join.remarks
-    assert "still has 127.0.0.3: change it to 127.0.0.4" in remark
+    (note,) = join.notes
+    assert "still has 127.0.0.3: change it to 127.0.0.4" in note

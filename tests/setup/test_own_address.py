@@ -89,9 +89,9 @@ def test_the_kernels_addresses_are_read():
 def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addresses, routed, chosen, words):
     machine(addresses, routed)
     assert own_address.by_routes(None) == chosen.host
-    remark = own_address.remark(chosen.host, is_guess=True)
-    assert words in remark
-    assert ("--address" in remark) == bool(words)
+    note = own_address.note(chosen.host, is_guess=True)
+    assert words in note
+    assert ("--address" in note) == bool(words)
 
 
 def test_two_cards_without_a_default_route_need_the_option(machine):

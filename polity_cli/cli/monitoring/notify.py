@@ -13,7 +13,7 @@ from polity_cli.doctor.finding import OK
 from polity_cli.doctor.notify import check_notify
 from polity_cli.errors import BadConfiguration, PolityError, Unfit
 from polity_cli.notify.channel import Channel
-from polity_cli.notify.message import trial
+from polity_cli.notify.message import sample_message
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
@@ -60,7 +60,7 @@ def send_test(as_json: bool, location: Location) -> int:
         channel = Channel(table, node, Stop())
         where = f"in the [notify] table of {settings.config}"
         try:
-            channel.send(trial(table, node))
+            channel.send(sample_message(table, node))
         except DeliveryFailed as error:
             hint = f"check {'exec' if table.exec else 'the URL and the format'} {where}"
             raise Unfit(f"the test message was not delivered: {error}", hint=hint) from None

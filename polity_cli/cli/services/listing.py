@@ -58,7 +58,7 @@ def list_services(options: Options) -> int:
         entries = _entries(reports, session.node)
         members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
         silent = sorted(node for node in members if node not in reports)
-        rows = [_row(entry, _remark(session, entry, invocation.deadline)) for entry in entries]
+        rows = [_row(entry, _note(session, entry, invocation.deadline)) for entry in entries]
         lines = columns([_HEAD, *rows]) if rows else ["No services found; add one with `polity service add`"]
         if silent:
             lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
@@ -94,7 +94,7 @@ def _own_services() -> list[WorkReport]:
     ]
 
 
-def _remark(session: Session, entry: _ListedService, deadline: Deadline) -> str:
+def _note(session: Session, entry: _ListedService, deadline: Deadline) -> str:
     """Return what holds the work back although the node's report does not say so, or ""."""
     node, work, _ = entry
     if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
@@ -105,12 +105,12 @@ def _remark(session: Session, entry: _ListedService, deadline: Deadline) -> str:
     return ""
 
 
-def _row(entry: _ListedService, remark: str) -> tuple[str, ...]:
+def _row(entry: _ListedService, note: str) -> tuple[str, ...]:
     node, work, why = entry
     state = _state(entry)
     if is_preferred_node(node, work.prefer):
         state += " (preferred)"
-    state += remark
+    state += note
     if why:
         state += f": {why}"
     members = " ".join(work.members) or ("(Python)" if work.origin == Origin.BLOCK else "(polity run)")

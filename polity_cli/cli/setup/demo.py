@@ -193,17 +193,17 @@ class Tour:
 
     def _show_take_over(self, holder: BackgroundRun, standby: BackgroundRun) -> None:
         dead = holder.node.name
-        heir = standby.node.name
+        successor = standby.node.name
         self.chapter(
             "Failover",
-            f"{dead} crashes: all its processes are killed. {heir} takes over when the lease of {dead} "
+            f"{dead} crashes: all its processes are killed. {successor} takes over when the lease of {dead} "
             "expires.\n",
         )
         killed_s = monotonic()
         holder.kill()
         holder.node.kill()
         self.follow(standby, until="serving in term")
-        self.say(f"\nThe service was back on {heir} {monotonic() - killed_s:.1f} s after {dead} died.")
+        self.say(f"\nThe service was back on {successor} {monotonic() - killed_s:.1f} s after {dead} died.")
 
     def _show_no_quorum(self, cluster: DevCluster, holder: BackgroundRun) -> None:
         left = cluster.size // 2

@@ -126,7 +126,7 @@ def set_up(
     commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
     ordering = stop_order.missing_drop_ins(machine.settings.rpc_addr)
     unit_paths = [*precedence_units.missing(), *ordering]
-    note = ". ".join(node.remarks)
+    note = ". ".join(node.notes)
     data = {
         "node": node.name,
         "address": str(node.address),
@@ -177,7 +177,7 @@ def set_up(
         status.clear()
     first_run.note_end(machine)
     text = "\n".join([f"{_role(node)}. {_state(progress)}", _ports(node, changes)])
-    note = ". ".join([*node.remarks, *warnings, *_advice(machine, node, progress)])
+    note = ". ".join([*node.notes, *warnings, *_advice(machine, node, progress)])
     outcome = "waiting" if progress.found is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 

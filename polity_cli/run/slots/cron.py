@@ -16,7 +16,7 @@ from cronsim import CronSim, CronSimError
 from polity_cli.errors import BadInput
 
 _FIELDS = ("minute", "hour", "day-of-month", "month", "day-of-week")
-_NICKNAMES = {
+_ALIASES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
     "@monthly": "0 0 1 * *",
@@ -202,12 +202,12 @@ def _system_zone() -> tzinfo:
 
 def schedule_of(line: str) -> str:
     """Return the five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
-    fields = _NICKNAMES.get(line.strip().lower(), line).split()
+    fields = _ALIASES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":
         raise BadInput("@reboot is not supported, because it does not specify a time", hint=_HINT)
     if line.strip().startswith("@") and len(fields) == 1:
         raise BadInput(
-            f"{line!r} is not a cron schedule", hint=f"use five fields, or one of {', '.join(_NICKNAMES)}"
+            f"{line!r} is not a cron schedule", hint=f"use five fields, or one of {', '.join(_ALIASES)}"
         )
     if len(fields) != len(_FIELDS):
         raise BadInput(

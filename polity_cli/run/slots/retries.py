@@ -76,8 +76,8 @@ _VOTE_S = 0.2
 
 An immediate query could complete the decision itself, and the reason would then be missing from the log.
 """
-_AGENTS_HANDICAP_S = 3.0
-_HOOKS_HANDICAP_S = 15.0
+_AGENTS_PENALTY_S = 3.0
+_HOOKS_PENALTY_S = 15.0
 """The extra delay per attempt made on this node, so that others go first.
 
 It is three times a slow election.
@@ -190,8 +190,8 @@ class Attempts:
 
         Otherwise raise the final error.
         """
-        is_told = isinstance(error, LostElection) and error.is_gone
-        if is_told or not (job.retries or self._is_silent) or self._frontend.stop.is_set():
+        is_reported = isinstance(error, LostElection) and error.is_gone
+        if is_reported or not (job.retries or self._is_silent) or self._frontend.stop.is_set():
             raise error
         if job.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
@@ -294,29 +294,29 @@ class Attempts:
             if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _POLL_S  # a voter that has the reason may answer the next time
             why = "it will not be retried, because it may have succeeded"
-            raise self._final_error(latest, why, is_told=False)
+            raise self._final_error(latest, why, is_reported=False)
         if latest.attempt > job.retries:
-            raise self._final_error(latest, "", is_told=True)
+            raise self._final_error(latest, "", is_reported=True)
         if why := self._why_over():
-            raise self._final_error(latest, why, is_told=True)
+            raise self._final_error(latest, why, is_reported=True)
         if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
             # If the failure is recent, the failed node reaches the same conclusion and reports it. Later,
             # that node may be down.
-            raise self._final_error(latest, "it is too late for another attempt", is_told=is_new)
+            raise self._final_error(latest, "it is too late for another attempt", is_reported=is_new)
         if is_new:
             self._frontend.report(f"{described(job.role, latest)}; retrying in {job.retry_delay_s:g} s")
-        handicap_s = len(self.own) * (_AGENTS_HANDICAP_S if has_agent else _HOOKS_HANDICAP_S)
-        return max(0.0, job.retry_delay_s + handicap_s - ended_ago_s)
+        penalty_s = len(self.own) * (_AGENTS_PENALTY_S if has_agent else _HOOKS_PENALTY_S)
+        return max(0.0, job.retry_delay_s + penalty_s - ended_ago_s)
 
-    def _final_error(self, latest: SlotRun, why: str, *, is_told: bool) -> SlotTaken:
-        """Return the final error. With `is_told`, only the best-informed node reports it."""
+    def _final_error(self, latest: SlotRun, why: str, *, is_reported: bool) -> SlotTaken:
+        """Return the final error. With `is_reported`, only the best-informed node reports it."""
         text = described(self._job.role, latest)
         if why:
             text += f"; {why}"
         is_own = latest.attempt in self.own or latest.attempt == self._recalled
         has_witness = latest.fate is SlotOutcome.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
-        is_told_elsewhere = is_told and has_witness and not is_own
-        return SlotTaken(text, is_news=not is_told_elsewhere, hint=self._hint())
+        is_reported_elsewhere = is_reported and has_witness and not is_own
+        return SlotTaken(text, is_news=not is_reported_elsewhere, hint=self._hint())
 
     def _look(self, session: Session) -> None:
         """Ask a quorum, and end the tenure of an attempt whose lease is over. Raises PolityError."""

@@ -48,7 +48,7 @@ class ServiceInspector:
         if self._definition.mounts:  # a separate thread, because reading a disk's UUID can hang with the disk
             start_thread("polity disks", self._watch_disks, on_findings, ending)
 
-    def check_fit(self) -> None:
+    def check_eligible(self) -> None:
         """Raise Unfit if the latest inspection has found that the members cannot start. Never waits."""
         for problem in self._findings.problems:
             if problem.effect == Effect.UNFIT:

@@ -120,8 +120,8 @@ def _other_holder(session: Session, role: str, deadline: Deadline) -> _OtherHold
         return None
     report = read_reports(session, [node], roles=[role], fresh_s=None, deadline=deadline).get(node)
     members = report.work[0].members if report is not None and report.work else ()
-    is_whole = 0 < len(members) < _MOST_REPORTED
-    return _OtherHolder(_node_ips(session).get(node), members if is_whole else None)
+    is_complete = 0 < len(members) < _MOST_REPORTED
+    return _OtherHolder(_node_ips(session).get(node), members if is_complete else None)
 
 
 def _node_ips(session: Session) -> dict[str, IP]:

@@ -57,8 +57,8 @@ def plan_for(
         supervisor.check_unpinned()
     if not running:
         return ServicePlan(ApplyMethod.START, running)
-    is_whole = not any(map(is_down, states.values()))
-    if layout.drop_ins_of(service) and not is_whole:
+    is_complete = not any(map(is_down, states.values()))
+    if layout.drop_ins_of(service) and not is_complete:
         return ServicePlan(ApplyMethod.START, running, "it was left running by a previous supervisor")
     cause = adoption.gap_in(states) or obstacle_to_adoption()
     return ServicePlan(ApplyMethod.START if cause else ApplyMethod.ADOPT, running, cause)

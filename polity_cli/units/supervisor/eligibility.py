@@ -36,7 +36,7 @@ class EligibilityChecker:
         """Return the fence's timeout if the node is eligible, and otherwise the problem."""
         try:
             if not only_fence:
-                self._node.inspector.check_fit()
+                self._node.inspector.check_eligible()
                 self._node.group.addresses.check_interfaces()
                 if eligibility_problem := self._storage.eligibility_problem():
                     return eligibility_problem

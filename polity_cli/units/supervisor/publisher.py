@@ -168,13 +168,13 @@ class StatusPublisher:
         noted = ""
         while not stop.is_set():
             note = self._status.note
-            self._tell_voters(note, is_new=note != noted)
+            self._notify_voters(note, is_new=note != noted)
             noted = note
             stop.wait(RETRY_S)
         if self._unfit.is_noted:
-            self._tell_voters("", is_new=True)
+            self._notify_voters("", is_new=True)
 
-    def _tell_voters(self, note: str, *, is_new: bool) -> None:
+    def _notify_voters(self, note: str, *, is_new: bool) -> None:
         with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
             self.reporter.connect(session, self._node.job.role)
             if is_new:

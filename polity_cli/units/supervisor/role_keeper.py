@@ -110,11 +110,11 @@ class RoleKeeper:
 
     # Acquiring the role
 
-    def standing(self) -> Task:
+    def acquiring(self) -> Task:
         self._run = self._new_run()
-        return Task(self._run.acquire, self._on_stood)
+        return Task(self._run.acquire, self._on_acquire_done)
 
-    def _on_stood(self, held: HeldRole | None) -> None:
+    def _on_acquire_done(self, held: HeldRole | None) -> None:
         if held is None:
             self.close()
         else:

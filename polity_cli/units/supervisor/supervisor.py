@@ -226,7 +226,7 @@ class Supervisor:
         match kind:
             case BackgroundTask.STAND:
                 self._reporter.tell(Phase.STANDBY)
-                return role.standing()
+                return role.acquiring()
             case BackgroundTask.CHECK_ADOPTION:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))

@@ -45,12 +45,12 @@ class ServiceRun(Frontend, RunWork):
             held.note_survivors()
         return held
 
-    def check_may_stand(self, session: Session, job: Job) -> None:
+    def check_may_request(self, session: Session, job: Job) -> None:
         """Check that this node may request the role, and accept a pending disk pin immediately.
 
         Otherwise the node would release the role after an election with an unknown outcome.
         """
-        self._lock_manager.check_may_stand(session, job.role)
+        self._lock_manager.check_may_request(session, job.role)
         if not session.has_agent:  # hook nodes get no disk pins, and their queries are slow
             return
         with suppress(NotFounded):

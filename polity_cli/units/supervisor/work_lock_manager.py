@@ -80,7 +80,7 @@ class WorkLockManager:
         self.renewals = Renewals(due, holder, self._node.waker.wake, self._continues_in)
         self.renewals.confirmer.start()
 
-    def check_may_stand(self, session: Session, seat: str) -> None:
+    def check_may_request(self, session: Session, seat: str) -> None:
         """Raise Busy if a pin or an earlier lock keeps this node from the seat. Any thread may call this."""
         name = lock_of(seat)
         if self._kept_name not in (None, name):

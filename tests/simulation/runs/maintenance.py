@@ -119,7 +119,7 @@ class Maintenance(Simulation):
     def run(self) -> None:
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(lifecycle, "check_fit", self._check_fit)
+            patch.setattr(lifecycle, "check_eligible", self._check_fit)
             patch.setattr(node_checks, ROLL_CALL, self._watching_roll_call(node_checks.voter_list))
             for method in ("recall", "transfer"):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))

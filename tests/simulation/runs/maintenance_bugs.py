@@ -339,13 +339,13 @@ def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
 
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 4.0)))
 def a_pause_takes_only_the_first_seat(patch: Patch) -> None:
-    patch.setattr(pause, "_further_seats", lambda *_: [])
+    patch.setattr(pause, "_additional_seats", lambda *_: [])
 
 
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 1.5, stalls=(Stall("transfer", 5.0),))))
 def a_pause_takes_the_first_seat_last(patch: Patch) -> None:
     def take_seats(self: Pause, session: Session):
-        seats = *pause._further_seats(session, self.role, 1, soon()), self.role
+        seats = *pause._additional_seats(session, self.role, 1, soon()), self.role
         return next(filter(None, (self._take(session, seat) for seat in seats)), None)
 
     patch.setattr(Pause, "_take_seats", take_seats)

@@ -122,12 +122,12 @@ class Retries(Simulation):
                 job = job._replace(retries=script.retries, retry_delay_s=script.delay_s)
             return execute(job, *arguments, **options)
 
-        def check_fit(policy, node: str, stop) -> None:
+        def check_eligible(policy, node: str, stop) -> None:
             if node in script.unfit:
                 raise NotFit(f"{node} is not fit")
 
         patch.setattr(call_module, "execute", with_options)
-        patch.setattr(lifecycle, "check_fit", check_fit)
+        patch.setattr(lifecycle, "check_eligible", check_eligible)
 
     def _play_commands(self, patch: pytest.MonkeyPatch) -> None:
         start, wait = FakeRunner.start, FakeRunner.wait

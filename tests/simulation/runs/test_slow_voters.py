@@ -72,7 +72,7 @@ def test_slow_voters_get_at_most_twice_the_messages_and_none_by_serf(size):
 
 AMPLIFIERS = {
     "a late beat gets a renewer": (SentHeartbeat, "expects_quorum", False),
-    "a standby gives its hint up": (waiters, "_is_in_vain", lambda session, most, sends: sends >= most),
+    "a standby gives its hint up": (waiters, "_should_give_up", lambda session, most, sends: sends >= most),
 }
 
 

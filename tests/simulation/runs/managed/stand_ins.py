@@ -10,7 +10,7 @@ def _do_nothing(*_, **__):
 
 
 class ServiceInspector:
-    begin = check_fit = _do_nothing
+    begin = check_eligible = _do_nothing
 
 
 class AddressKeeper:
