@@ -62,17 +62,17 @@ class Waiting(NamedTuple):
     nodes: tuple[str, ...]
 
 
-def two_polities(mine: bytes, found: Mapping[str, bytes], warning: str = "") -> TwoPolities:
+def two_polities(mine: bytes, polities: Mapping[str, bytes], warning: str = "") -> TwoPolities:
     """Return the error for several polity clusters that share one Serf cluster.
 
-    `mine` is the ID of the cluster that the request was for. `found` maps each responding node to its ID.
+    `mine` is the ID of the cluster that the request was for. `polities` maps each responding node to its ID.
     """
 
     def of(polity: bytes) -> str:
-        nodes = sorted(node for node, belongs in found.items() if belongs == polity)
+        nodes = sorted(node for node, belongs in polities.items() if belongs == polity)
         return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
 
-    others = sorted(set(found.values()) - {mine, m.NO_POLITY})
+    others = sorted(set(polities.values()) - {mine, m.NO_POLITY})
     return TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
         f"Serf: {of(mine)}, which received this request; {'; '.join(map(of, others))}",

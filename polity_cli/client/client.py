@@ -250,10 +250,10 @@ class Client:
 
     def _pop(self, holding: HolderTerms | None) -> Connections | None:
         with self._lock:
-            found = next((idle for idle in reversed(self._idle) if idle.suits(holding)), None)
-            if found is not None:
-                self._idle.remove(found)
-        return found
+            reusable = next((idle for idle in reversed(self._idle) if idle.suits(holding)), None)
+            if reusable is not None:
+                self._idle.remove(reusable)
+        return reusable
 
     def _take_back(self, connections: Connections | None, is_healthy: bool) -> None:
         unwanted: list[Connections] = []

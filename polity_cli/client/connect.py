@@ -76,14 +76,14 @@ class OwnLedger:
     def current(self) -> Ledger | None:
         """Return None if there is no ledger that this user can write. Raises LedgerError."""
         try:
-            found = os.stat(self._path)
+            file_stat = os.stat(self._path)
         except OSError:
             self.close()
             return None
-        if self._ledger is None or self._file != (found.st_dev, found.st_ino):
+        if self._ledger is None or self._file != (file_stat.st_dev, file_stat.st_ino):
             self.close()
             self._ledger = self._open()
-            self._file = (found.st_dev, found.st_ino)
+            self._file = (file_stat.st_dev, file_stat.st_ino)
         return self._ledger
 
     def close(self) -> None:

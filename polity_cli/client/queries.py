@@ -132,7 +132,7 @@ def list_holders(
     """
     voters.start()
     voters.electorate = electorate
-    found: dict[str, Tenure] = {}
+    tenures: dict[str, Tenure] = {}
     unsettled: list[str] = []
     is_first_page = True
     while True:
@@ -151,11 +151,11 @@ def list_holders(
         page = _listing(voters, answers, deadline)
         if page is None:
             return None
-        found |= page.tenures
+        tenures |= page.tenures
         unsettled += page.unsettled
         if page.cut is None or (until and page.cut.encode() >= until.encode()):
             voters.check_polities(electorate.polity)
-            return found, unsettled
+            return tenures, unsettled
         after = page.cut
         is_first_page = False
 
@@ -237,20 +237,20 @@ def list_tenures(
         before = history.cut_of((answer.seen, answer.more) for answer in answers)
         # Some voters list tenures of lower terms already. The next question asks all voters for those.
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
-        found = history.merged(pages, current, earliest=earliest)
-        if not before or len(found) > limit:
+        entries = history.merged(pages, current, earliest=earliest)
+        if not before or len(entries) > limit:
             voters.check_polities(electorate.polity)
-            return found[:limit]
+            return entries[:limit]
 
 
 def _has_gaps(
     pages: list[tuple[HistoryEntry, ...]], answers: list[m.TenureList], current: Tenure | None, limit: int
 ) -> bool:
-    found = history.merged([*pages, *(answer.seen for answer in answers)], current)[:limit]
-    if current is not None and current.term > (found[0].term if found else 0):
+    entries = history.merged([*pages, *(answer.seen for answer in answers)], current)[:limit]
+    if current is not None and current.term > (entries[0].term if entries else 0):
         return True
     is_last_page = not any(answer.more for answer in answers)
-    return bool(history.missing(found)) or (is_last_page and history.lacks_start(found, limit))
+    return bool(history.missing(entries)) or (is_last_page and history.lacks_start(entries, limit))
 
 
 def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadline: Deadline) -> int | None:

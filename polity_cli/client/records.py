@@ -85,10 +85,10 @@ class ElectorateRecords:
 
     def require(self, deadline: Deadline) -> Electorate:
         """Like `find`, but raise NotFounded before the bootstrap, or NoQuorum if that is uncertain."""
-        found = self.find(deadline)
-        if found is None:
+        electorate = self.find(deadline)
+        if electorate is None:
             raise self._no_record()
-        return found
+        return electorate
 
     def _no_record(self) -> NotFounded | NoQuorum:
         """Return the error for a missing voter list.
@@ -175,6 +175,6 @@ class ElectorateRecords:
         pages = queries.roll_call(
             self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset
         )
-        found = {name: page.polity for name, page in pages.items()}
-        if set(found.values()) - {NO_POLITY, fetched.polity}:
-            raise two_polities(fetched.polity, found)
+        polities = {name: page.polity for name, page in pages.items()}
+        if set(polities.values()) - {NO_POLITY, fetched.polity}:
+            raise two_polities(fetched.polity, polities)

@@ -37,7 +37,7 @@ def read_reports(
     deadline = (deadline or Deadline(inf)).within(HUNG_S + ANSWER_S)
     began_s = monotonic()
     rounds = 0
-    found: dict[str, tuple[NodeReport, float]] = {}
+    reports: dict[str, tuple[NodeReport, float]] = {}
     while awaited and deadline.left_s():
         age_s = None if fresh_s is None else fresh_s + monotonic() - began_s
         body = {"fresh_s": age_s, "roles": None if roles is None else list(roles)}
@@ -47,14 +47,14 @@ def read_reports(
             if (report := NodeReport.of(answer)).is_stale:
                 awaited.add(node)
             elif report.clock_at:
-                found[node] = report, monotonic()
+                reports[node] = report, monotonic()
         rounds += 1
         if awaited and session.stop.wait(min(backoff_s(rounds, *_PAUSES_S), deadline.left_s())):
             break
     now_s = monotonic()
     return {
         node: report._replace(clock_at=report.clock_at + now_s - heard_s)
-        for node, (report, heard_s) in sorted(found.items())
+        for node, (report, heard_s) in sorted(reports.items())
     }
 
 

@@ -107,18 +107,18 @@ def read_seats(session: Session, role: str, names: Sequence[str], deadline: Dead
     )
     session.records.follow(electorate)
     tenures, unsettled = listed or ({}, names)
-    found = []
+    result = []
     for number, name in enumerate(names, 1):
         is_listed = name not in unsettled and name == seat_name(stem, number)
         tenure = tenures.get(name, VACANT) if is_listed else session.tenure_of(name, deadline=deadline)
-        found.append(Seat(number, name, tenure))
+        result.append(Seat(number, name, tenure))
     others = ((number, seat_name(role, number)) for number in range(len(names) + 1, MAX_SEATS + 1))
     above = [
         Seat(n, name, tenures[name])
         for n, name in others
         if tenures.get(name, VACANT).holder not in (None, PAUSED)
     ]
-    return Seating(role, found, above)
+    return Seating(role, result, above)
 
 
 def seats_to_request(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:

@@ -437,25 +437,25 @@ class Session:
         query.
         """
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
-        found: dict[str, Tenure] = {}
+        tenures: dict[str, Tenure] = {}
         listed = None
         # Query a few roles one by one: voters of earlier versions cannot list the holders, and it takes
         # seconds to find that out.
         if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
             listed = self.list_holders(deadline)
         if roles is None:
-            found, names = ({}, self.roles(deadline=deadline)) if listed is None else listed
+            tenures, names = ({}, self.roles(deadline=deadline)) if listed is None else listed
             for name in names:
-                found[name] = self.tenure_of(name, deadline=deadline, retry=retry)
+                tenures[name] = self.tenure_of(name, deadline=deadline, retry=retry)
         for role in roles or ():
             # Look up only ASCII names in the list: a non-ASCII name may be listed in another Unicode form.
             tenure = listed[0].get(role) if listed and role.isascii() else None
             if tenure is not None and not tenure.is_unused:
-                found[role] = tenure
+                tenures[role] = tenure
                 continue
             name, outcome = self.who_is_meant(role, deadline=deadline, retry=retry)
-            found[name] = answered(name, outcome, self.electorate())
-        return dict(sorted(found.items(), key=lambda item: item[0].encode()))
+            tenures[name] = answered(name, outcome, self.electorate())
+        return dict(sorted(tenures.items(), key=lambda item: item[0].encode()))
 
     def list_holders(self, deadline: Deadline) -> tuple[dict[str, Tenure], Sequence[str]] | None:
         """See `queries.list_holders`."""

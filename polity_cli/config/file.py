@@ -107,14 +107,14 @@ def _read_toml(path: str) -> dict[str, object]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        found = re.search(r"at line (\d+)", str(error))
+        match = re.search(r"at line (\d+)", str(error))
         lines = text.rstrip().split("\n")
         reason = str(error).replace("at end of document", f"at the end of line {len(lines)}")
         raise BadConfiguration(
             f"the configuration file {path} is not valid TOML: {reason}",
             hint="the same name appears twice: remove the duplicate"
             if "overwrite" in str(error) or "twice" in str(error)
-            else _syntax_hint(lines[int(found[1]) - 1] if found else lines[-1]),
+            else _syntax_hint(lines[int(match[1]) - 1] if match else lines[-1]),
         ) from None
 
 
@@ -135,8 +135,8 @@ def locate(path: str, key: str) -> str:
         name = re.match(r"""\s*(["']?)([^=]+?)\1\s*=""", line)
         if header:
             table = re.sub(r"""["']""", "", header[1])
-        found = table if header else f"{table}.{name[2]}".lstrip(".") if name else ""
-        if key == found or (header and table.startswith(f"{key}.")):
+        current_key = table if header else f"{table}.{name[2]}".lstrip(".") if name else ""
+        if key == current_key or (header and table.startswith(f"{key}.")):
             return f"{path}, line {number}"
     return path
 

@@ -15,8 +15,8 @@ from polity_cli.serf.listener import account_name
 def hook_path() -> str | None:
     """Return the absolute path of polity-hook: next to this interpreter, else in the PATH, else None."""
     beside = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "polity-hook")
-    found = beside if os.access(beside, os.X_OK) else shutil.which("polity-hook")
-    return None if found is None else os.path.abspath(found)
+    path = beside if os.access(beside, os.X_OK) else shutil.which("polity-hook")
+    return None if path is None else os.path.abspath(path)
 
 
 def handler_command(settings: Settings) -> str:

@@ -99,12 +99,12 @@ def merged(
     A voter that was away or not enrolled logs a tenure when it catches up. With `earliest`, the first time
     counts, which is right however many voters were late, but needs clocks that agree.
     """
-    found: dict[tuple[int, bytes], list[HistoryEntry]] = defaultdict(list)
+    result: dict[tuple[int, bytes], list[HistoryEntry]] = defaultdict(list)
     for page in pages:
         for entry in page:
-            found[entry.term, entry.claim].append(entry)
+            result[entry.term, entry.claim].append(entry)
     chosen: dict[tuple[int, bytes], HistoryEntry] = {}
-    for (term, claim), entries in sorted(found.items(), reverse=True):
+    for (term, claim), entries in sorted(result.items(), reverse=True):
         slot = max(entry.slot for entry in entries)
         newest = [entry for entry in entries if entry.slot == slot]
         announced = [entry for entry in newest if entry.is_chosen]

@@ -64,7 +64,7 @@ def _with_ballots(
         for entry in answer.roles:
             entries[entry.role][voter] = entry
     is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
-    found = []
+    result = []
     for role in sorted(entries, key=str.encode):
         if cut is not None and role.encode() > cut.encode():
             break
@@ -78,5 +78,5 @@ def _with_ballots(
             and is_quorum(frozenset(known))
         )
         if not is_settled:
-            found.append((max(entry.promised.round for entry in known.values()), role))
-    return InventoryPage(tuple(found), cut)
+            result.append((max(entry.promised.round for entry in known.values()), role))
+    return InventoryPage(tuple(result), cut)

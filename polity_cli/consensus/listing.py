@@ -38,7 +38,7 @@ def read(
     # A truncated reply says nothing about the roles after its last entry.
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
-    found = Listing({}, [], cut)
+    listing = Listing({}, [], cut)
     # Only a membership change brings a horizon.
     blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
     is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
@@ -48,12 +48,12 @@ def read(
         registers = blank | {voter: known[role] for voter, known in lists.items() if role in known}
         tenure = current(registers, electorate) if is_quorum(tuple(registers)) else None
         if tenure is None:
-            if len(found.unsettled) == most_unsettled:
+            if len(listing.unsettled) == most_unsettled:
                 return None
-            found.unsettled.append(role)
+            listing.unsettled.append(role)
         else:
-            found.tenures[role] = tenure
-    return found
+            listing.tenures[role] = tenure
+    return listing
 
 
 def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:

@@ -62,12 +62,12 @@ def invisible_in(name: str) -> str | None:
     """
     if name.isascii():
         return None
-    found = (
+    invisible = (
         character
         for before, character in zip(f" {name}", name, strict=False)
         if _typed_for(character, before) is not None
     )
-    return next(map(described, found), None)
+    return next(map(described, invisible), None)
 
 
 def as_seen(name: str) -> str:

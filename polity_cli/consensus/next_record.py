@@ -101,8 +101,8 @@ def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness
 
 def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: Codec) -> Next:
     digest = codec.digest(codec.encode_record(record))
-    found = tuple((dict(change.proposal.found) | {digest: record}).items())
-    return enter(change.with_proposal(record=record, digest=digest, found=found), Phase.OFFER, now_s, codec)
+    records = tuple((dict(change.proposal.found) | {digest: record}).items())
+    return enter(change.with_proposal(record=record, digest=digest, found=records), Phase.OFFER, now_s, codec)
 
 
 def on_holding(

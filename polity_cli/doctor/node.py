@@ -292,7 +292,7 @@ def own_ledger(settings: Settings, node: str) -> Ledger | None:
 
 def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
     """The voter ids in ledgers of other nodes, by node. A renamed node leaves such a ledger behind."""
-    found = {}
+    result = {}
     start, end = ledger_path(settings.state_dir, settings.namespace, "\n").split("%0a")
     for path in glob.glob(f"{glob.escape(start)}*{end}"):
         name = unquote(path[len(start) : -len(end)], errors="surrogateescape")
@@ -300,8 +300,8 @@ def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
             ledger = None if name == node else Ledger.open_existing(path, name)
             if ledger is not None:
                 with closing(ledger):
-                    found[name] = ledger.me().voter
-    return found
+                    result[name] = ledger.me().voter
+    return result
 
 
 def _own_voter_id(settings: Settings, node: str) -> bytes | None:

@@ -225,7 +225,9 @@ class FailoverManager:
 
     def _observe(self, session: Session) -> None:
         """Update the view of each role from its newest tenure and from Serf's status of its holder."""
-        newest = {role: found for role in self._policies if (found := self._newest(session, role))}
+        newest = {
+            role: newest_tenure for role in self._policies if (newest_tenure := self._newest(session, role))
+        }
         holders = {tenure.holder for tenure, _ in newest.values() if tenure.holder}
         status = session.status_of(holders)
         now_s = boottime_s()

@@ -212,21 +212,21 @@ def _lock_running(
     """
     started = monotonic()
     is_announced = False
-    found = GuardedCommand()
+    command = GuardedCommand()
 
     def is_shared() -> bool:
-        return may_share_term and found.term is not None and found.term >= term
+        return may_share_term and command.term is not None and command.term >= term
 
     def give_up(fd: int) -> bool:
-        nonlocal is_announced, found
-        found = _read_running(fd)
+        nonlocal is_announced, command
+        command = _read_running(fd)
         _check(state_file.read(path), path, term, role)
         if is_shared():
             return True
         if not is_announced and wait_s and monotonic() - started > _ANNOUNCE_WAIT_S:
             is_announced = True
             on_wait(
-                f"waiting up to {wait_s:g} s for {found}, which is still running under the guard of {path}"
+                f"waiting up to {wait_s:g} s for {command}, which is still running under the guard of {path}"
             )
         return False
 
@@ -236,7 +236,7 @@ def _lock_running(
         raise state_file.explain(error, path) from error
     if fd is None and not is_shared():
         raise GuardBusy(
-            f"{found} is still running under the guard of {path} after {wait_s:g} s",
+            f"{command} is still running under the guard of {path} after {wait_s:g} s",
             hint=f"try again, or find it: fuser -v {shell_line([_running_path(path)])}. Term {term} is "
             "recorded, so no command of a lower term starts any more",
         )

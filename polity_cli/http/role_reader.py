@@ -97,21 +97,21 @@ class RoleReader:
         """Read the most urgent role, or all roles if that is quicker. Return whether a list lacks a role."""
         wanted = sorted(self._wanted, key=self._wanted.__getitem__)
         self._changed.clear()
-        found = await self.voters.ask(_query, wanted, self.readings.copy() if demand > 1 else {}, demand)
-        if found is None:
+        tenures = await self.voters.ask(_query, wanted, self.readings.copy() if demand > 1 else {}, demand)
+        if tenures is None:
             for done in self._take(list(self._wanted)):
                 done.set()
             return False
-        self._store(found)
-        read = [role for role in wanted if role in found.roles]
-        asked = {role: found.roles[role] for role in read if self._wanted[role] is not ReadPriority.AHEAD}
+        self._store(tenures)
+        read = [role for role in wanted if role in tenures.roles]
+        asked = {role: tenures.roles[role] for role in read if self._wanted[role] is not ReadPriority.AHEAD}
         finished = self._take(read)
         for role in self._changed.intersection(read):
             self.request(role, ReadPriority.AHEAD)
         await self._read_dates(asked)
         for done in finished:
             done.set()
-        return found.is_list and len(read) < len(wanted)
+        return tenures.is_list and len(read) < len(wanted)
 
     def _take(self, roles: Collection[str]) -> list[asyncio.Event]:
         """Remove the requests for these roles, and return their events."""
@@ -120,24 +120,24 @@ class RoleReader:
             self._recent_s[role] = boottime_s()
         return [self._done.pop(role) for role in roles]
 
-    def _store(self, found: _FoundTenures) -> None:
+    def _store(self, tenures: _FoundTenures) -> None:
         ended_s = boottime_s()
-        for role, (_, tenure) in found.roles.items():
+        for role, (_, tenure) in tenures.roles.items():
             previous = self.readings.get(role)
-            self.readings[role] = updated(previous, tenure, found.started_s, ended_s)
+            self.readings[role] = updated(previous, tenure, tenures.started_s, ended_s)
             if previous is None or previous.tenure != tenure:
                 self._view.save(self.readings)
-        if found.started_s // _SWEEP_S != self.read_s // _SWEEP_S:
+        if tenures.started_s // _SWEEP_S != self.read_s // _SWEEP_S:
             for role, reading in list(self.readings.items()):
-                if reading.tenure.is_unused and role not in found.roles and not is_valid(reading, ended_s):
+                if reading.tenure.is_unused and role not in tenures.roles and not is_valid(reading, ended_s):
                     del self.readings[role]
                     self.dates.pop(role, None)
-        self.read_s = found.started_s
+        self.read_s = tenures.started_s
 
-    async def _read_dates(self, found: Mapping[str, tuple[str, Tenure]]) -> None:
+    async def _read_dates(self, tenures: Mapping[str, tuple[str, Tenure]]) -> None:
         """Read the missing start dates of these tenures, for as long as no other client waits."""
         deadline = Deadline(_DATE_S)
-        for role, (name, tenure) in found.items():
+        for role, (name, tenure) in tenures.items():
             if tenure.term and self.dates.get(role, (0, None))[0] != tenure.term:
                 if date := await self.voters.ask(_date, name, tenure, deadline):
                     self.dates[role] = date

@@ -32,12 +32,12 @@ def system_variables(inherited: Container[str]) -> dict[str, str]:
 
     The unit and its drop-ins win, except for LANG, which systemd sets in every unit.
     """
-    found: dict[str, str] = {}
+    variables: dict[str, str] = {}
     for path in FILES:
-        found |= _variables_in(read(path))
+        variables |= _variables_in(read(path))
     return {
         name: value
-        for name, value in found.items()
+        for name, value in variables.items()
         if name == "LANG" or not (name in inherited or name in _OF_RUN)
     }
 
@@ -46,8 +46,8 @@ def _variables_in(text: str) -> dict[str, str]:
     """Parse a file as pam_env(8) does, which expands nothing."""
     variables = {}
     for line in text.replace("\\\n", "").split("\n"):
-        if found := _LINE.match(line):
-            variables[found[1]] = _unquoted(found[2].rstrip())
+        if match := _LINE.match(line):
+            variables[match[1]] = _unquoted(match[2].rstrip())
     return variables
 
 

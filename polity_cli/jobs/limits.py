@@ -180,9 +180,9 @@ def _is_in_group(account: pwd.struct_passwd, group: str) -> bool:
 
 def _is_in_range(number: int, text: str) -> bool:
     """Test `MIN:MAX`, `MIN:`, or `:NUMBER`."""
-    found = re.fullmatch(r"([0-9]*):([0-9]*)", text)
-    if found is None or text == ":":
+    match = re.fullmatch(r"([0-9]*):([0-9]*)", text)
+    if match is None or text == ":":
         return False
-    lowest = int(found[1] or found[2])
-    highest = int(found[2]) if found[2] else inf
+    lowest = int(match[1] or match[2])
+    highest = int(match[2]) if match[2] else inf
     return lowest <= number <= highest

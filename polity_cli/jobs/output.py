@@ -111,10 +111,10 @@ def fetch(
 
     On its own node, the file's permissions decide first, and no agent is needed.
     """
-    found = Output(OutputState.NO_ANSWER)
+    output = Output(OutputState.NO_ANSWER)
     if node == session.node:
-        found = read(settings, role, slot, with_private=True)
-    if found.state is not OutputState.SHOWN:
+        output = read(settings, role, slot, with_private=True)
+    if output.state is not OutputState.SHOWN:
         for _, answer in session.ask_agents([node], _TOPIC, {"role": role, "slot": slot}, deadline):
-            found = Output.of(answer)
-    return found
+            output = Output.of(answer)
+    return output

@@ -31,12 +31,12 @@ class Schedule(NamedTuple):
 
     @property
     def tzinfo(self) -> tzinfo:
-        if (found := zone_named(self.zone)) is None:
+        if (zone := zone_named(self.zone)) is None:
             raise BadInput(
                 f"the time zone {self.zone!r} is not known on this node",
                 hint="use a name from `timedatectl list-timezones`, such as Europe/Berlin, or install tzdata",
             )
-        return found
+        return zone
 
     def latest(self, now: datetime) -> datetime:
         return time_of(slot_of(self.line, now.astimezone(self.tzinfo)))

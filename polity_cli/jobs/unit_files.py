@@ -172,5 +172,5 @@ def path_of(name: str) -> str:
 
 
 def _definition_in(path: str) -> JobDefinition | None:
-    found = re.search(r"\nExecStart=(.*)", read(path))
-    return JobDefinition.of(args_of(found[1])) if found else None
+    match = re.search(r"\nExecStart=(.*)", read(path))
+    return JobDefinition.of(args_of(match[1])) if match else None

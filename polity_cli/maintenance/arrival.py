@@ -93,9 +93,9 @@ class TargetStartup:
         tenure = view.tenure(self.seat)
         if tenure.term != self.tenure.term:
             self._enter(session, tenure)
-        found = self._progress(session, view)
-        self.is_up = tenure.is_paused or found.is_up
-        self.is_steady = tenure.is_paused or found.state is ProgressState.STABLE
+        service_progress = self._progress(session, view)
+        self.is_up = tenure.is_paused or service_progress.is_up
+        self.is_steady = tenure.is_paused or service_progress.state is ProgressState.STABLE
         if self.is_steady:
             return None
         if self.is_up:
@@ -129,18 +129,18 @@ class TargetStartup:
         self.reporting.update(reporting_nodes(view, self.seat))
         if not any(lease.term == tenure.term and lease.left_s for lease in leases):
             return unknown
-        found = progress(view, self.seat)
-        if found.node != node or node not in view.alive:
+        service_progress = progress(view, self.seat)
+        if service_progress.node != node or node not in view.alive:
             return unknown
         if node not in self.reporting:
             return self._progress_by_lease(session, node)
-        self._note_if_hanging(node, found)
-        return found
+        self._note_if_hanging(node, service_progress)
+        return service_progress
 
-    def _note_if_hanging(self, node: str, found: ServiceProgress) -> None:
+    def _note_if_hanging(self, node: str, service_progress: ServiceProgress) -> None:
         if self._up_by is None:
             self._up_by = Deadline(LONGEST_START_S)
-        is_reported_down = found.work is not None and not found.is_up
+        is_reported_down = service_progress.work is not None and not service_progress.is_up
         if is_reported_down and not self._up_by.left_s() and not self._hangs:
             self._hangs = True
             self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
@@ -149,11 +149,11 @@ class TargetStartup:
         """Treat the service on a node without reports as up since the node has had its lease."""
         self._leased_since_s = min(self._leased_since_s, monotonic())
         assumed = WorkReport(phase=Phase.UP, phase_s=monotonic() - self._leased_since_s)
-        found = progress_of_report(node, assumed)
+        service_progress = progress_of_report(node, assumed)
         # A node that has just died also has a lease and sends no report.
-        if found.state is ProgressState.STABLE and is_unreachable(session, node, soon()):
+        if service_progress.state is ProgressState.STABLE and is_unreachable(session, node, soon()):
             return ServiceProgress(ProgressState.UNKNOWN)
-        return found
+        return service_progress
 
     def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Return `ends` by the role's log. A person's recall, or another drain, counts against no node."""

@@ -49,10 +49,14 @@ class StandbyConfirmation:
     def is_one_ready(self, session: Session, view: View) -> bool:
         """Return whether a waiter has renewed its place since the last call. Raises NoQuorum, SerfError."""
         candidates = [
-            found for found in standbys(view, self._seat).values() if self._only in (None, found.node)
+            eligibility
+            for eligibility in standbys(view, self._seat).values()
+            if self._only in (None, eligibility.node)
         ]
-        self.nodes = [found.node for found in candidates if found.is_waiting]
-        self._unfit = {found.node: found.why for found in candidates if found.is_unfit}
+        self.nodes = [eligibility.node for eligibility in candidates if eligibility.is_waiting]
+        self._unfit = {
+            eligibility.node: eligibility.why for eligibility in candidates if eligibility.is_unfit
+        }
         places = [(role, place) for role in view.names_of(self._seat) for place in view.queues.get(role, ())]
         watched = [(role, place) for role, place in places if place.node in self.nodes][:_WATCHED]
         if any(self._is_renewed(session, role, place) for role, place in watched):

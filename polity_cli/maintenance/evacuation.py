@@ -199,8 +199,8 @@ class Evacuation:
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
     def _ruling(self, view: View, role: str) -> Ruling:
-        found = [objection for objection in objections(view, role) if self._applies(objection)]
-        return ruling(Operation.DRAIN, found, force=self._request.force)
+        all_objections = [objection for objection in objections(view, role) if self._applies(objection)]
+        return ruling(Operation.DRAIN, all_objections, force=self._request.force)
 
     def _applies(self, objection: Objection) -> bool:
         if objection.concern is Concern.ONLY_COPY:

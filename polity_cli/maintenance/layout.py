@@ -113,8 +113,8 @@ class Layout:
             return "that node is drained; use `polity drain` to move its services"
         if not self.view.tenure(seat).is_leased:
             return "that node holds the role, but is not running the service"
-        found = progress(self.view, seat)
-        if node in self.view.reports and not (found.is_up or _is_starting(found)):
+        service_progress = progress(self.view, seat)
+        if node in self.view.reports and not (service_progress.is_up or _is_starting(service_progress)):
             return "it is not up"
         return ""
 
@@ -168,10 +168,10 @@ class Layout:
         return priority_of(holder, work.priority, work.prefer)
 
 
-def _is_starting(found: ServiceProgress) -> bool:
+def _is_starting(service_progress: ServiceProgress) -> bool:
     """Return whether a start or a switchover is in progress that is worth waiting for."""
     in_progress = ProgressState.STOPPING, ProgressState.STARTING, ProgressState.UP
-    return found.state in in_progress and found.for_s < LONGEST_START_S
+    return service_progress.state in in_progress and service_progress.for_s < LONGEST_START_S
 
 
 def _note(objection: Objection) -> str:

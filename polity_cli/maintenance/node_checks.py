@@ -154,8 +154,10 @@ class NodeChecks:
         """Enforce the objections about this node. Even a standby can have the only up-to-date replica."""
         for work in view.reports.get(self._node, NodeReport()).work:
             seat = work.seat or work.role
-            found = [objection for objection in objections(view, seat) if objection.node == self._node]
-            result = ruling(Operation.DRAIN, found)
+            all_objections = [
+                objection for objection in objections(view, seat) if objection.node == self._node
+            ]
+            result = ruling(Operation.DRAIN, all_objections)
             # The evacuation waits for a job, because only the drain mark keeps the next one from starting.
             waits = [objection for objection in result.waits if objection.concern is not Concern.JOB_RUNNING]
             wait = enforce(session, view, seat, result._replace(waits=waits), self.warnings)

@@ -123,11 +123,13 @@ class Pinning:
 
     def _apply_policy(self, session: Session, case: Case, disk_node: str | None = None) -> Obstacle | None:
         """Enforce the objections to a pin, or to a disk pin on `disk_node`."""
-        found = objections(case.view, case.seat)
+        all_objections = objections(case.view, case.seat)
         if disk_node is None:
-            result = ruling(Operation.PIN, found)
+            result = ruling(Operation.PIN, all_objections)
         else:
-            result = ruling(Operation.DISK_PIN, found + pin_cases.objections_to_node(case, disk_node))
+            result = ruling(
+                Operation.DISK_PIN, all_objections + pin_cases.objections_to_node(case, disk_node)
+            )
         wait = enforce(session, case.view, case.seat, result, self.warnings)
         if wait is None:
             return None

@@ -152,11 +152,11 @@ class Transfer:
 
     def _apply_policy(self, session: Session, view: View, to: str, deadline: Deadline) -> None:
         request, seat = self._request, self._seat
-        found = objections(view, seat, to)
+        all_objections = objections(view, seat, to)
         if not request.force:
-            found = _resolve_doubts(session, view, seat, to, found, deadline)
+            all_objections = _resolve_doubts(session, view, seat, to, all_objections, deadline)
         force = view.lock(seat).is_unused if request.force is None else request.force
-        result = ruling(Operation.TRANSFER, found, force=force, wait_for_jobs=request.wait_for_jobs)
+        result = ruling(Operation.TRANSFER, all_objections, force=force, wait_for_jobs=request.wait_for_jobs)
         if wait := enforce(session, view, seat, result, self.warnings):
             raise _JobRunning(f"{seat} has not been transferred: {wait.text}", hint=WAIT_LONGER)
         holder = view.tenure(seat).holder
@@ -172,11 +172,13 @@ class _JobRunning(StillWorking):
 
 
 def _resolve_doubts(
-    session: Session, view: View, seat: str, to: str, found: list[Objection], deadline: Deadline
+    session: Session, view: View, seat: str, to: str, all_objections: list[Objection], deadline: Deadline
 ) -> list[Objection]:
     """Return the objections, corrected by further queries where the view leaves the target in doubt."""
     target = standby(view, seat, to)
-    others = [item for item in found if item.concern not in (Concern.TARGET_UNKNOWN, Concern.TARGET_ABSENT)]
+    others = [
+        item for item in all_objections if item.concern not in (Concern.TARGET_UNKNOWN, Concern.TARGET_ABSENT)
+    ]
     if to in view.silent and is_unreachable(session, to, deadline):
         return [
             Objection(Concern.TARGET_UNFIT, to, f"{to} does not respond", "it may have just failed"),
@@ -187,4 +189,4 @@ def _resolve_doubts(
     if target.state is Eligibility.NOT_QUEUED and may_wait_unseen(session, view, seat, to, deadline):
         text = f"{to} may not be a standby for {seat}; check with `polity status` that it starts there"
         return [Objection(Concern.TARGET_UNKNOWN, to, text), *others]
-    return found
+    return all_objections

@@ -6,21 +6,21 @@ from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
 
 
-def summary(found: VoterList) -> dict[str, object]:
+def summary(voter_list: VoterList) -> dict[str, object]:
     """The voters and how many may fail, with the keys of docs/reference/json.md."""
     return {
-        "polity": found.electorate.polity.hex(),
-        "epoch": found.electorate.epoch,
-        "quorum": found.quorum,
-        "population": found.population,
-        "may_fail": max(0, found.quorum_margin),
-        "may_fail_at_most": found.may_fail,
-        "has_quorum": found.quorum_margin >= 0,
-        "is_changing": found.electorate.is_joint,
-        "rule": str(found.electorate.current.rule),
-        "voters": [row._asdict() for row in found.voters],
-        "spares": list(found.spares),
-        "hint": advice_on_voters(found),
+        "polity": voter_list.electorate.polity.hex(),
+        "epoch": voter_list.electorate.epoch,
+        "quorum": voter_list.quorum,
+        "population": voter_list.population,
+        "may_fail": max(0, voter_list.quorum_margin),
+        "may_fail_at_most": voter_list.may_fail,
+        "has_quorum": voter_list.quorum_margin >= 0,
+        "is_changing": voter_list.electorate.is_joint,
+        "rule": str(voter_list.electorate.current.rule),
+        "voters": [row._asdict() for row in voter_list.voters],
+        "spares": list(voter_list.spares),
+        "hint": advice_on_voters(voter_list),
     }
 
 

@@ -134,13 +134,13 @@ def rows(inventory: Inventory) -> list[dict[str, object]]:
 def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleState, ...]:
     """All roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
     cached = own_voter.tenures(session)
-    found = {role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if tenure.term}
+    roles = {role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if tenure.term}
     try:
         for role in session.roles(deadline=deadline) if ask else ():
             tenure = session.tenure_of(role, deadline=deadline)
-            found.pop(role, None)
+            roles.pop(role, None)
             if tenure.term and not is_reserved(role):
-                found[role] = RoleState(role, tenure, "quorum")
+                roles[role] = RoleState(role, tenure, "quorum")
     except NoQuorum:
         pass  # other nodes have left already, so only this node's ledger knows the rest
-    return tuple(found[role] for role in sorted(found, key=str.encode))
+    return tuple(roles[role] for role in sorted(roles, key=str.encode))

@@ -70,14 +70,18 @@ def assumed_facts(voters: VoterSet, members: Collection[Node], known_ids: dict[s
 
 
 def verified_change(
-    session: Session, facts: VoterFacts, found: VoterList, settings: ReconcileSettings, deadline: Deadline
+    session: Session,
+    facts: VoterFacts,
+    voter_list: VoterList,
+    settings: ReconcileSettings,
+    deadline: Deadline,
 ) -> VoterChange | None:
     """Return the change that is due, after checking each node that it affects. Raises PolityError.
 
-    `facts` come from `observe`, and `found` shows which voters really respond.
+    `facts` come from `observe`, and `voter_list` shows which voters really respond.
     """
-    responding = {node: voter for node, voter in found.present if node not in found.disk_faults}
-    unasked = {node: facts.responding[node] for node in found.spares if node in facts.responding}
+    responding = {node: voter for node, voter in voter_list.present if node not in voter_list.disk_faults}
+    unasked = {node: facts.responding[node] for node in voter_list.spares if node in facts.responding}
     facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
     checked: set[str] = set()
     while change := next_change(facts, settings):
@@ -90,7 +94,7 @@ def verified_change(
             if is_drained(session, node, deadline):
                 facts = facts._replace(drained=facts.drained | {node})
             elif node in added and node not in responding:
-                facts = _with_identity(session, facts, node, found.electorate, deadline)
+                facts = _with_identity(session, facts, node, voter_list.electorate, deadline)
             elif node not in facts.replaceable and _is_departure_in_doubt(session, node, facts.absent[node]):
                 facts = facts._replace(absent={**facts.absent, node: Absence(MemberStatus.FAILED, 0.0)})
     return change

@@ -122,13 +122,13 @@ def _available(facts: VoterFacts) -> dict[str, bytes]:
 
 def _gone_for(default_s: float, facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
     """Return the replaceable voters that have been gone for `default_s`, or for an explicitly set time."""
-    found = []
+    result = []
     for node, absence in _absent_voters(facts):
         key = "leave_grace_s" if absence.status == MemberStatus.LEFT else "strike_failed_after_s"
         limit_s = _grace_s(absence, settings) if key in settings.explicit else default_s
         if node in facts.replaceable and node not in facts.responding and absence.seconds >= limit_s:
-            found.append(node)
-    return found
+            result.append(node)
+    return result
 
 
 def _silent(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:

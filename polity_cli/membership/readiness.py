@@ -27,12 +27,12 @@ def why_not_ready(electorate: Electorate, responding: Mapping[str, bytes], leavi
     )
 
 
-def check_readiness(session: Session, found: VoterList, deadline: Deadline) -> str:
-    """Like `why_not_ready`, for the voters in `found`. Raises PolityError."""
-    responding = {node: voter for node, voter in found.present if node not in found.disk_faults}
+def check_readiness(session: Session, voter_list: VoterList, deadline: Deadline) -> str:
+    """Like `why_not_ready`, for the voters in `voter_list`. Raises PolityError."""
+    responding = {node: voter for node, voter in voter_list.present if node not in voter_list.disk_faults}
     leaving = {node.name for node in session.members() if node.is_leaving}
-    if reason := why_not_ready(found.electorate, responding, leaving):
+    if reason := why_not_ready(voter_list.electorate, responding, leaving):
         return reason
     # Any read makes a quorum store this list. Until then, it could be lost together with one voter.
     is_drained(session, session.node, deadline, role="the voter list")
-    return "" if session.electorate().epoch == found.electorate.epoch else _CHANGING
+    return "" if session.electorate().epoch == voter_list.electorate.epoch else _CHANGING

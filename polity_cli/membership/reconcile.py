@@ -81,14 +81,14 @@ def reconcile(
         if (newest := reread_electorate(session)).epoch != electorate.epoch:
             electorate = newest
             continue
-        found = voter_list(session, deadline=in_time())
-        if found.electorate.epoch != electorate.epoch:
-            electorate = found.electorate
+        voter_status = voter_list(session, deadline=in_time())
+        if voter_status.electorate.epoch != electorate.epoch:
+            electorate = voter_status.electorate
         elif electorate.is_joint:
             is_changed |= _carry_out(session, electorate, None, in_time())
             electorate = reread_electorate(session)
         else:
-            change = _plan(session, look(electorate), found, limits, in_time())
+            change = _plan(session, look(electorate), voter_status, limits, in_time())
             return (change is not None and _carry_out(session, electorate, change, in_time())) or is_changed
 
 
@@ -133,14 +133,21 @@ def _turn(session: Session, facts: VoterFacts) -> int:
 
 
 def _plan(
-    session: Session, facts: VoterFacts, found: VoterList, limits: ReconcileSettings, deadline: Deadline
+    session: Session,
+    facts: VoterFacts,
+    voter_status: VoterList,
+    limits: ReconcileSettings,
+    deadline: Deadline,
 ) -> VoterChange | None:
-    if found.quorum_margin < 0:  # repeating queries until a quorum answers would keep busy hooks behind
+    if (
+        voter_status.quorum_margin < 0
+    ):  # repeating queries until a quorum answers would keep busy hooks behind
         logger.warning(
-            "not changing the voter list until %d more of the voters are reachable", -found.quorum_margin
+            "not changing the voter list until %d more of the voters are reachable",
+            -voter_status.quorum_margin,
         )
         return None
-    change = verified_change(session, facts, found, limits, deadline)
+    change = verified_change(session, facts, voter_status, limits, deadline)
     if change is not None:
         logger.debug(
             "voter list: planning to add %s and remove %s",

@@ -258,12 +258,12 @@ class Rejoiner:
 
 def _listening(address: str, alive: Collection[str]) -> list[str]:
     """Return the IP addresses and ports that `address` stands for and that listen, except those `alive`."""
-    found = []
+    result = []
     for host, port in _resolved(address):
         if (text := format_address(host, port)) not in alive:
             with suppress(OSError), socket.create_connection((host, port), _ANSWER_S):
-                found.append(text)
-    return found
+                result.append(text)
+    return result
 
 
 def _resolved(address: str) -> Iterator[tuple[str, int]]:

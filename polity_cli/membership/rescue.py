@@ -95,15 +95,15 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
     """The node name and path of the only ledger, or of the ledger of `node`. Raises BadInput and Unfit."""
     if node is not None:
         return node, ledger_path(state_dir, namespace, node)
-    found = ledgers_in(state_dir, namespace)
-    if not found:
+    ledgers = ledgers_in(state_dir, namespace)
+    if not ledgers:
         raise _missing(state_dir, namespace)
-    if len(found) > 1:
+    if len(ledgers) > 1:
         raise BadInput(
-            f"several nodes have ledgers in {state_dir}: {', '.join(sorted(found))}",
+            f"several nodes have ledgers in {state_dir}: {', '.join(sorted(ledgers))}",
             hint="choose one with --node",
         )
-    return next(iter(found.items()))
+    return next(iter(ledgers.items()))
 
 
 def show(path: str, node: str) -> LedgerContent:
@@ -169,7 +169,7 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
     """
     folder, name = os.path.split(path)
     prefix = f"{name.removesuffix('.ledger')}.rescue-"
-    found = []
+    reports = []
     with suppress(OSError):
         for other in sorted(os.listdir(folder or ".")):
             if other.startswith(prefix) and other.endswith(".json"):
@@ -178,8 +178,8 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
                     report = json.loads(file.read())  # also with a byte-order mark or in UTF-16
                 report = report if isinstance(report, dict) else {}
                 if other.endswith(f"-{polity.hex()}.json") or report.get("polity") == polity.hex():
-                    found.append((record, report))
-    return found
+                    reports.append((record, report))
+    return reports
 
 
 def _missing(state_dir: str, namespace: str) -> Unfit:

@@ -118,8 +118,10 @@ class Changed(NamedTuple):
 
 def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
     """Like `answering_voters`, and whether each voter that answers can write."""
-    found = answering_voters(session, deadline=deadline, awaited=awaited)
-    return found.with_reports(read_reports(session, dict(found.present), roles=(), deadline=deadline))
+    voter_list = answering_voters(session, deadline=deadline, awaited=awaited)
+    return voter_list.with_reports(
+        read_reports(session, dict(voter_list.present), roles=(), deadline=deadline)
+    )
 
 
 def answering_voters(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
@@ -165,13 +167,13 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     )
 
 
-def plan(change: VoterChange, found: VoterList) -> VoterSetPlan:
+def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:
     """The effect of a wish. Raises BadInput if the quorum rule does not fit the new number of voters."""
-    electorate = found.electorate
+    electorate = voter_list.electorate
     target = change.applied_to(electorate.goal)
-    present = {voter for node, voter in found.present if electorate.node_of(voter) in (None, node)}
-    present |= {entry.voter for entry in change.add if entry.node in found.spares}  # asked separately
-    present -= {bytes.fromhex(row.voter) for row in found.voters if row.disk_fault}
+    present = {voter for node, voter in voter_list.present if electorate.node_of(voter) in (None, node)}
+    present |= {entry.voter for entry in change.add if entry.node in voter_list.spares}  # asked separately
+    present -= {bytes.fromhex(row.voter) for row in voter_list.voters if row.disk_fault}
     now = set(electorate.current.voters)
     return VoterSetPlan(
         electorate,
@@ -183,9 +185,9 @@ def plan(change: VoterChange, found: VoterList) -> VoterSetPlan:
     )
 
 
-def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> VoterChange:
+def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList) -> VoterChange:
     """The wish to enrol these nodes. Raises BadInput and Unfit unless each of them answers as a voter."""
-    present = dict(found.present)
+    present = dict(voter_list.present)
     members = {node.name: node for node in session.members()}
     add = []
     for name in (known_as(node, members) for node in nodes):
@@ -196,7 +198,7 @@ def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> V
             )
         if members[name].is_leaving:
             raise Unfit(f"{name} is leaving the cluster", hint="to undo that, restart the polity agent there")
-        if name not in present and any(row.set_back and row.node == name for row in found.voters):
+        if name not in present and any(row.set_back and row.node == name for row in voter_list.voters):
             raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:
             raise Unfit(
@@ -205,14 +207,14 @@ def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> V
                 f"serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
                 "shows what is missing",
             )
-        if fault := found.disk_faults.get(name):
+        if fault := voter_list.disk_faults.get(name):
             raise Unfit(
                 f"{name} cannot write to its disk, so it cannot vote: {fault}",
                 hint="free space on the disk with polity's state directory, or repair it, and then try "
                 f"again; `polity doctor` on {name} shows the path",
             )
-        same = [node for node, voter in found.present if voter == present[name] and node != name]
-        elsewhere = found.electorate.node_of(present[name]) or next(iter(same), None)
+        same = [node for node, voter in voter_list.present if voter == present[name] and node != name]
+        elsewhere = voter_list.electorate.node_of(present[name]) or next(iter(same), None)
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
@@ -224,13 +226,15 @@ def change_to_add(session: Session, nodes: Iterable[str], found: VoterList) -> V
     return VoterChange(add=tuple(add))
 
 
-def change_to_remove(nodes: Collection[str], found: VoterList, members: Collection[str] = ()) -> VoterChange:
+def change_to_remove(
+    nodes: Collection[str], voter_list: VoterList, members: Collection[str] = ()
+) -> VoterChange:
     """The wish to remove these nodes from the electorate.
 
     Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
     may have removed a member already.
     """
-    listed = sorted(e.node for e in found.electorate.voters)
+    listed = sorted(e.node for e in voter_list.electorate.voters)
     names = frozenset(known_as(node, listed) for node in nodes)
     for name in names:
         if name not in listed and known_as(name, members) not in members:
@@ -238,24 +242,24 @@ def change_to_remove(nodes: Collection[str], found: VoterList, members: Collecti
     return VoterChange(remove=names)
 
 
-def change_to_replace(session: Session, old: str, new: str, found: VoterList) -> VoterChange:
+def change_to_replace(session: Session, old: str, new: str, voter_list: VoterList) -> VoterChange:
     """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
-    old = known_as(old, [e.node for e in found.electorate.voters])
+    old = known_as(old, [e.node for e in voter_list.electorate.voters])
     members = [node.name for node in session.members()]
     new = known_as(new, members)
-    if new != old and {old, new} <= {e.node for e in found.electorate.goal.voters}:
+    if new != old and {old, new} <= {e.node for e in voter_list.electorate.goal.voters}:
         raise BadInput(
             f"{new} is already a voter, so it cannot replace {old}",
             hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
-    change = change_to_add(session, [new], found)
-    may_be_repeated = any(e.node == new for e in found.electorate.goal.voters)
-    removal = change_to_remove([old], found, members if may_be_repeated else ())
+    change = change_to_add(session, [new], voter_list)
+    may_be_repeated = any(e.node == new for e in voter_list.electorate.goal.voters)
+    removal = change_to_remove([old], voter_list, members if may_be_repeated else ())
     return change._replace(remove=removal.remove - {new})
 
 
 def change_to_sync(
-    session: Session, found: VoterList, *, gone: Collection[str], max_voters: int, deadline: Deadline
+    session: Session, voter_status: VoterList, *, gone: Collection[str], max_voters: int, deadline: Deadline
 ) -> VoterChange:
     """Return the change that adds the tagged members that answer, and removes the nodes `gone`.
 
@@ -263,13 +267,15 @@ def change_to_sync(
     """
     members = session.members()
     tagged = {node.name for node in members if node.is_live_voter and not node.is_leaving}
-    tagged -= {*found.disk_faults, *found.spares}
-    mine = found.electorate
+    tagged -= {*voter_status.disk_faults, *voter_status.spares}
+    mine = voter_status.electorate
     answering = {
-        node: voter for node, voter in found.present if node in tagged and mine.node_of(voter) in (None, node)
+        node: voter
+        for node, voter in voter_status.present
+        if node in tagged and mine.node_of(voter) in (None, node)
     }
     staying = {entry.node for entry in mine.goal.voters}.difference(gone)
-    for spare in found.spares:
+    for spare in voter_status.spares:
         if len(staying | answering.keys()) >= max(max_voters, mine.goal.n):
             break
         with suppress(Unfit):
@@ -281,7 +287,7 @@ def change_to_sync(
 def carry_out(
     session: Session,
     change: VoterChange,
-    found: VoterList,
+    voter_status: VoterList,
     *,
     deadline: Deadline,
     retry: bool = False,
@@ -289,24 +295,24 @@ def carry_out(
 ) -> Changed:
     """Change the electorate, or complete a change that is under way; a quorum always confirms the result.
 
-    `found` is a recent `voter_list`, which is read again if other nodes change the electorate meanwhile.
-    Raises NoQuorum if the change cannot take effect, and OutcomeUnknown if it may, or if it is incomplete.
-    Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput if the
-    quorum rule does not fit the number of voters.
+    `voter_status` is a recent `voter_list`, which is read again if other nodes change the electorate
+    meanwhile. Raises NoQuorum if the change cannot take effect, and OutcomeUnknown if it may, or if it is
+    incomplete. Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput
+    if the quorum rule does not fit the number of voters.
     """
     carried: tuple[str, ...] = ()
     in_doubt = has_waited = False
     while True:
-        electorate = found.electorate
+        electorate = voter_status.electorate
         target = None
         if not electorate.is_joint:
-            planned = plan(change, found)
+            planned = plan(change, voter_status)
             target = planned.target
             if planned.lacks and not may_block and not planned.is_empty:
                 if not has_waited:
                     # Many voters on busy machines may need longer to answer.
                     has_waited = True
-                    found = _await_voters(session, [e.node for e in target.voters], deadline)
+                    voter_status = _await_voters(session, [e.node for e in target.voters], deadline)
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
         outcome = reconfigure(session, electorate, target, deadline=deadline, retry=retry)
@@ -318,24 +324,28 @@ def carry_out(
                 return Changed(outcome.electorate, carried)
         elif outcome.verdict is not ReconfigurationVerdict.OVERTAKEN:
             raise error_of_change(outcome, in_doubt=in_doubt)
-        found = voter_list(session, deadline=deadline)
-        in_doubt = in_doubt and found.electorate.epoch == electorate.epoch
+        voter_status = voter_list(session, deadline=deadline)
+        in_doubt = in_doubt and voter_status.electorate.epoch == electorate.epoch
 
 
 def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
     """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
-    found = voter_list(session, deadline=deadline, awaited=nodes)
+    voter_status = voter_list(session, deadline=deadline, awaited=nodes)
     alive = sum(
-        row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault for row in found.voters
+        row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault
+        for row in voter_status.voters
     )
     while (
-        found.quorum_margin < 0 and alive >= found.quorum and deadline.left_s() and not session.stop.is_set()
+        voter_status.quorum_margin < 0
+        and alive >= voter_status.quorum
+        and deadline.left_s()
+        and not session.stop.is_set()
     ):
         again = voter_list(session, deadline=deadline, awaited=nodes)
-        found = max(
-            again, found, key=lambda each: each.quorum_margin
+        voter_status = max(
+            again, voter_status, key=lambda each: each.quorum_margin
         )  # the deadline may have cut the last one short
-    return found
+    return voter_status
 
 
 def rule_with(voter_set: VoterSet, percent: float | None, min_votes: int | None) -> QuorumRule:

@@ -46,10 +46,12 @@ def _take_overs_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
 
     A return to the same node counts only after an outage.
     """
-    for found in interruptions(seat.log):
-        if (successor := found.successor) is None:
+    for interruption in interruptions(seat.log):
+        if (successor := interruption.successor) is None:
             continue
         holder = str(successor.holder)
-        if holder != found.node or found.ending.may_be_outage:
-            previous = found.node or "its previous holder"
-            yield TakeOver(role, seat.name, successor.term, holder, previous, successor.at, found.reason)
+        if holder != interruption.node or interruption.ending.may_be_outage:
+            previous = interruption.node or "its previous holder"
+            yield TakeOver(
+                role, seat.name, successor.term, holder, previous, successor.at, interruption.reason
+            )

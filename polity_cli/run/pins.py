@@ -67,17 +67,17 @@ def pin_in(session: Session, seat: str, lock: Tenure, deadline: Deadline) -> Pin
 
 def check_unpinned(session: Session, seat: str, deadline: Deadline) -> None:
     """Raise Pinned if the seat is pinned. Raises PolityError."""
-    found = pin_of(session, seat, deadline)
-    if found is not None:
-        raise refusal(seat, found)
+    pin = pin_of(session, seat, deadline)
+    if pin is not None:
+        raise refusal(seat, pin)
 
 
-def refusal(seat: str, found: Pin) -> Pinned:
+def refusal(seat: str, pin: Pin) -> Pinned:
     """Return the error for anything that would move or stop a pinned seat."""
-    reason = f" ({found.reason})" if found.reason else ""
+    reason = f" ({pin.reason})" if pin.reason else ""
     role, _ = split_seat(seat)
     return Pinned(
-        f"{seat} is pinned to {found.node}{reason}, so polity will not move or stop it",
+        f"{seat} is pinned to {pin.node}{reason}, so polity will not move or stop it",
         hint=f"when the maintenance is finished, run `polity unpin {shell_word(role)}`",
     )
 

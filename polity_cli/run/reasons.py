@@ -247,9 +247,9 @@ def ending_of(reason: str) -> Ending:
     if reason.startswith((SHUTDOWN, BY_OPERATOR, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():
-        found = re.fullmatch(pattern, reason)
-        if found is not None:
-            code = int(found[1]) if found.groups() else None
+        match = re.fullmatch(pattern, reason)
+        if match is not None:
+            code = int(match[1]) if match.groups() else None
             return Ending(cause, code)
     return Ending(Cause.OTHER)
 

@@ -123,15 +123,15 @@ class RunLock:
     def record(self) -> RunRecord | None:
         """Return all that an earlier run has left behind, or None."""
         with suppress(ValueError, KeyError, TypeError, OverflowError):  # the file is empty or damaged
-            found = json.loads(os.pread(self.fd, 4096, 0))
-            term = int(found["term"])
+            fields = json.loads(os.pread(self.fd, 4096, 0))
+            term = int(fields["term"])
             return RunRecord(
-                str(found["role"]),
-                int(found.get("lent", term)),
-                is_block="block" in found,
-                is_lent="lent" in found,
-                free_in=bytes.fromhex(found.get("block", "")),
-                is_tried="tried" in found,
+                str(fields["role"]),
+                int(fields.get("lent", term)),
+                is_block="block" in fields,
+                is_lent="lent" in fields,
+                free_in=bytes.fromhex(fields.get("block", "")),
+                is_tried="tried" in fields,
             )
         return None
 

@@ -69,10 +69,10 @@ class MemberLog:
 
 
 def _parse(line: str, at_s: float) -> MemberChange | None:
-    found = _CHANGE.search(line)
-    if found is None:
+    match = _CHANGE.search(line)
+    if match is None:
         return None
-    kind, rest = found.groups()
+    kind, rest = match.groups()
     node = rest if kind in _WITHOUT_ADDRESS else rest.rpartition(" ")[0]
     return MemberChange(node, kind == "Join", at_s)
 

@@ -65,7 +65,7 @@ def user_of(process: Path) -> int:
 def _rpc_socket(rpc_addr: str) -> _Socket | None:
     try:
         host, port = parse_address(rpc_addr)
-        hosts = {found[4][0] for found in socket.getaddrinfo(host, port)}.union(ALL_ADDRESSES)
+        hosts = {address_info[4][0] for address_info in socket.getaddrinfo(host, port)}.union(ALL_ADDRESSES)
     except (BadInput, OSError, UnicodeError):
         return None
     return next((sock for sock in _listening("tcp") if sock.port == port and sock.host in hosts), None)

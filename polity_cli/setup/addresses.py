@@ -35,7 +35,7 @@ def parse(text: str) -> GossipAddress:
 def resolve(address: GossipAddress) -> GossipAddress:
     """Replace a host name by its IP address, IPv4 first. Raises BadInput."""
     try:
-        found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
+        address_info = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
         raise BadInput(f"cannot look up {address.host}: {error}", hint="use its IP address instead") from None
-    return GossipAddress(str(min(found, key=lambda entry: entry[0])[4][0]), address.port)
+    return GossipAddress(str(min(address_info, key=lambda entry: entry[0])[4][0]), address.port)

@@ -34,14 +34,14 @@ def by_routes(seed: GossipAddress | None) -> str:
         return _best(
             [each for each in same_interface if _is_ipv6(each.host) == _is_ipv6(routed)], routed
         ).host
-    found = [each for each in lasting(own) if not _is_ipv6(each.host)] or lasting(own)
-    if len({each.interface.partition(":")[0] for each in found}) != 1:
+    candidates = [each for each in lasting(own) if not _is_ipv6(each.host)] or lasting(own)
+    if len({each.interface.partition(":")[0] for each in candidates}) != 1:
         raise BadInput(
             "cannot choose an address, because this machine has no default route. Its addresses are: "
             f"{_listed(lasting(own))}",
             hint="use --address to specify where the other nodes can reach this one",
         )
-    return found[0].host
+    return candidates[0].host
 
 
 def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | None) -> GossipAddress:
@@ -56,21 +56,21 @@ def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | No
             subnet = ip_network(place, strict=False)
         except ValueError:
             raise BadInput(f"{text!r} is not a subnet", hint=_FORMS) from None
-        found = [each for each in own if ip_address(each.host) in subnet]
+        candidates = [each for each in own if ip_address(each.host) in subnet]
     elif place in _interfaces(own):
-        found = [each for each in own if each.interface == place]
+        candidates = [each for each in own if each.interface == place]
     else:
         return _by_host(text, own)
-    if not found:
+    if not candidates:
         raise BadInput(
             f"this machine has no usable address {'in' if '/' in place else 'on'} {place}",
             hint=choices(),
         )
-    if "/" in place and (exact := [each for each in found if each.host == place.partition("/")[0]]):
-        found = exact  # as `ip address` shows it
-    stays = current and any(each.host == current.host for each in found)
+    if "/" in place and (exact := [each for each in candidates if each.host == place.partition("/")[0]]):
+        candidates = exact  # as `ip address` shows it
+    stays = current and any(each.host == current.host for each in candidates)
     near = next((each.host for each in ((current, seed) if stays else (seed, current)) if each), "0.0.0.0")
-    return GossipAddress(_best(found, near).host, port)
+    return GossipAddress(_best(candidates, near).host, port)
 
 
 def note(host: str, *, is_guess: bool) -> str:
@@ -124,7 +124,7 @@ def _interfaces(own: list[OwnAddress]) -> set[str]:
     return {name for _, name in socket.if_nameindex()} | {each.interface for each in own}
 
 
-def _best(found: list[OwnAddress], near: str) -> OwnAddress:
+def _best(candidates: list[OwnAddress], near: str) -> OwnAddress:
     """Prefer an address that lasts, and then the one that is most like `near`."""
 
     def rank(each: OwnAddress) -> tuple[bool, bool, bool, int]:
@@ -132,7 +132,7 @@ def _best(found: list[OwnAddress], near: str) -> OwnAddress:
         distance = (int(ip_address(each.host)) ^ int(ip_address(near))).bit_length()
         return each.is_temporary, is_other_family, each.may_float, distance
 
-    return min(found, key=rank)
+    return min(candidates, key=rank)
 
 
 def _is_ipv6(host: str) -> bool:

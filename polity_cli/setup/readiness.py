@@ -142,21 +142,25 @@ class NodeReadiness:
                 founding.found(session, deadline=deadline)
             else:
                 return BootstrapProgress(None, tagged, expected)
-        found = voters.voter_list(session, deadline=deadline, awaited=[session.node])
-        is_listed = any(row.node == session.node and row.enrolled and row.answers for row in found.voters)
-        if self._node.votes and not is_listed and found.population < MOST_VOTERS:
-            if not any(row.node == session.node and (row.answers or row.set_back) for row in found.voters):
+        voter_list = voters.voter_list(session, deadline=deadline, awaited=[session.node])
+        is_listed = any(
+            row.node == session.node and row.enrolled and row.answers for row in voter_list.voters
+        )
+        if self._node.votes and not is_listed and voter_list.population < MOST_VOTERS:
+            if not any(
+                row.node == session.node and (row.answers or row.set_back) for row in voter_list.voters
+            ):
                 # Nodes that are set up at once keep each other's hooks busy.
                 raise NoQuorum("this node's voter has not answered in time", hint="run this command again")
-            change = voters.change_to_add(session, [session.node], found)
-            voters.carry_out(session, change, found, deadline=self._deadline)
-            found = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
-        elif found.quorum_margin < 0:
+            change = voters.change_to_add(session, [session.node], voter_list)
+            voters.carry_out(session, change, voter_list, deadline=self._deadline)
+            voter_list = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
+        elif voter_list.quorum_margin < 0:
             raise NoQuorum(
                 "too few voters answer for a quorum",
                 hint="run `polity voters` to see which voters do not answer",
             )
-        return BootstrapProgress(found, tagged, expected)
+        return BootstrapProgress(voter_list, tagged, expected)
 
     def warnings(self, serf: SerfClient) -> list[str]:
         """Return what keeps the agents from reaching each other directly. The node works without that."""

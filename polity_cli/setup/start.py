@@ -68,8 +68,8 @@ def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
     """Two nodes of one name that join in the same second both find the name free. Serf then logs that."""
     log = serf.monitor("err")
     while (line := log.next(_LOG_S)) is not None:
-        if found := re.search(r"Node name conflicts with another node at (\S+):\d+", line):
-            raise name_taken(node, found[1])
+        if match := re.search(r"Node name conflicts with another node at (\S+):\d+", line):
+            raise name_taken(node, match[1])
 
 
 def _set_tags(serf: SerfClient, machine: LocalMachine, node: NodeSetup, changes: SetupChanges) -> None:

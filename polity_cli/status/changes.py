@@ -111,8 +111,8 @@ class RecentChanges:
         """Return the latest slots with their roles, newest first. Each role's latest slot is included."""
         latest = [(role, runs[0]) for role, runs in self._slots.items()]
         others = [(role, run) for role, runs in self._slots.items() for run in runs[1:SLOTS_OF_ROLE]]
-        found = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
-        return sorted(found, key=_start_time, reverse=True)
+        result = latest + nlargest(MAX_SLOTS - len(latest), others, key=_start_time)
+        return sorted(result, key=_start_time, reverse=True)
 
     def update(
         self,

@@ -34,9 +34,9 @@ def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Prob
 
 
 def _differences(facts: RoleFacts) -> list[str]:
-    services = [found for found in facts.reported if found.work.kind == Kind.SERVICE]
-    running = [found for found in services if found.work.is_running]
-    jobs = [found for found in facts.reported if found.work.origin == Origin.TIMER]
+    services = [report for report in facts.reported if report.work.kind == Kind.SERVICE]
+    running = [report for report in services if report.work.is_running]
+    jobs = [report for report in facts.reported if report.work.origin == Origin.TIMER]
     values = _basic_settings(running, jobs)
     for name, by_node in _options([*running, *jobs]).items():
         if not _differ(values.get(name, {})):
@@ -53,14 +53,16 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
 
     Earlier versions of polity report no `options`. They also lack --prefer and --with, which count as unset.
     """
-    managed_services = [found for found in services if found.work.origin == Origin.TIE]
+    managed_services = [report for report in services if report.work.origin == Origin.TIE]
     return {
-        "members": {found.node: _members(found.work) for found in managed_services},
-        "--fence": {found.node: found.work.fence or "none" for found in services},
-        "lease": {found.node: f"{found.work.lease_s} s" for found in services},
-        "--max": {found.node: str(found.work.seats) for found in services},
-        "--prefer": {found.node: as_seen(found.work.prefer).lower() or _UNSET for found in managed_services},
-        "--with": {found.node: found.work.with_service or _UNSET for found in jobs},
+        "members": {report.node: _members(report.work) for report in managed_services},
+        "--fence": {report.node: report.work.fence or "none" for report in services},
+        "lease": {report.node: f"{report.work.lease_s} s" for report in services},
+        "--max": {report.node: str(report.work.seats) for report in services},
+        "--prefer": {
+            report.node: as_seen(report.work.prefer).lower() or _UNSET for report in managed_services
+        },
+        "--with": {report.node: report.work.with_service or _UNSET for report in jobs},
     }
 
 
@@ -73,7 +75,7 @@ def _members(work: WorkReport) -> str:
 
 def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
     """Return the words for each option, by name and node."""
-    options = {found.node: options_of(found.work) for found in reported if found.work.options}
+    options = {report.node: options_of(report.work) for report in reported if report.work.options}
     names = dict.fromkeys(name for own in options.values() for name in own)
     return {name: _value_labels({node: own.get(name) for node, own in options.items()}) for name in names}
 

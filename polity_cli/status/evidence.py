@@ -20,16 +20,16 @@ def with_view(roles: Iterable[RoleFacts], view: View) -> Iterator[RoleFacts]:
     for facts in roles:
         yield _add_standbys(_add_reports(facts, by_role.pop(facts.role, [])), view)
     for role, reported in sorted(by_role.items()):
-        if any(should_run(found.work) for found in reported):
+        if any(should_run(entry.work) for entry in reported):
             never_held = RoleFacts(role, None, [SeatFacts(role, VACANT)], [])
             yield _add_standbys(_add_reports(never_held, reported), view)
 
 
 def _add_reports(facts: RoleFacts, reported: Sequence[Reported]) -> RoleFacts:
-    use = effective_use(facts.use, (found.work for found in reported))
+    use = effective_use(facts.use, (report.work for report in reported))
     if use is None:
         return facts._replace(reported=[])
-    return facts._replace(use=use, reported=[found for found in reported if found.work.kind == use.kind])
+    return facts._replace(use=use, reported=[report for report in reported if report.work.kind == use.kind])
 
 
 def _add_standbys(facts: RoleFacts, view: View) -> RoleFacts:
@@ -38,12 +38,12 @@ def _add_standbys(facts: RoleFacts, view: View) -> RoleFacts:
     nodes = standbys(view, facts.role).values() if is_service or view.queues.get(facts.role) else ()
     waiting = facts.waiting
     if facts.role in view.queues:
-        waiting = [found.node for found in nodes if found.is_waiting]
-    drained = sorted(found.node for found in nodes if found.state is Eligibility.DRAINED)
+        waiting = [report.node for report in nodes if report.is_waiting]
+    drained = sorted(report.node for report in nodes if report.state is Eligibility.DRAINED)
     facts = facts._replace(view=view, waiting=waiting, drained=drained)
     if not is_service:
         return facts
     return facts._replace(
-        unfit={found.node: found.why for found in nodes if found.is_unfit},
-        strays=[found.node for found in nodes if found.state is Eligibility.STRAY],
+        unfit={report.node: report.why for report in nodes if report.is_unfit},
+        strays=[report.node for report in nodes if report.state is Eligibility.STRAY],
     )

@@ -60,7 +60,7 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
         drained_standbys=list(facts.drained),
     )
     row.members = _members(facts, holders)
-    row.restarts = sum(found.work.restarts for found in facts.reported if found.work.is_running)
+    row.restarts = sum(report.work.restarts for report in facts.reported if report.work.is_running)
     for seat in facts.seats:
         if seat.pin is not None:
             pinned_since = utc(seat.pin.since) if seat.pin.since else None
@@ -70,8 +70,8 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
 
 def _members(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
     """Return the members that a holder reports, or else those of any node."""
-    holders_first = sorted(facts.reported, key=lambda found: found.node not in holders)
-    for found in holders_first:
-        if found.work.members:
-            return found.work.members
+    holders_first = sorted(facts.reported, key=lambda report: report.node not in holders)
+    for report in holders_first:
+        if report.work.members:
+            return report.work.members
     return ()

@@ -35,7 +35,7 @@ def evaluate_job(
     problems += _ended_children(facts)
     problems += evaluate_placement(facts, reports)
     problems += evaluate_schedules(facts, schedules, now_s)
-    with_job = [found for found in facts.reported if found.node in job.nodes]
+    with_job = [report for report in facts.reported if report.node in job.nodes]
     problems += _unfit_nodes(facts.role, with_job)
     problems += _too_few_nodes(facts, with_job)
     return job, problems
@@ -71,7 +71,7 @@ def _row(
     job = ScheduledJob(facts.role, state, newest.line or None, newest.zone or None, last_run, next_slot)
     job.failures = len(_failures_in_a_row(facts))
     job.last_success = _last_success(facts, now_s)
-    job.nodes = sorted({found.node for schedule in schedules for found in schedule.nodes})
+    job.nodes = sorted({report.node for schedule in schedules for report in schedule.nodes})
     return job
 
 
@@ -102,7 +102,7 @@ def _last_success(facts: RoleFacts, now_s: float) -> str | None:
     successes = [run for run in facts.seats[0].runs if run.exit_code == 0]
     if successes and (logged_at := successes[0].ended_at or successes[0].begun_at):
         return utc(logged_at)
-    reported = [found.work.succeeded_at for found in facts.reported]
+    reported = [report.work.succeeded_at for report in facts.reported]
     plausible = [at for at in reported if 0 < at <= now_s + MAY_TAKE_S]
     return utc(max(plausible)) if plausible else None
 
@@ -142,7 +142,7 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
     if not ended or ended[0].exit_code != 0:
         return
     run = ended[0]
-    if not any(found.work.children_ended_in == run.recorded for found in facts.reported):
+    if not any(report.work.children_ended_in == run.recorded for report in facts.reported):
         return
     text = (
         f"{facts.role} (slot {run.slot} on {run.node}) left background processes that polity had to stop, "
@@ -246,10 +246,10 @@ def _retiring_command(facts: RoleFacts) -> str:
 
 
 def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
-    for found in with_job:
-        if found.work.failure:
-            node = found.node
-            text = f"{node} cannot run {role}: {found.work.failure}"
+    for report in with_job:
+        if report.work.failure:
+            node = report.node
+            text = f"{node} cannot run {role}: {report.work.failure}"
             hint = (
                 f"run `polity doctor` on {node}. If this warning remains after you fix the cause, run "
                 f"`{clear_command(role, node)}`"
@@ -261,7 +261,7 @@ def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[P
     """Warn of an added job with fewer than two fit nodes. A line in a crontab may just not have run yet."""
     if facts.origin != Origin.TIMER or facts.may_be_elsewhere:
         return
-    eligible = [found.node for found in with_job if not found.why_unfit and not found.is_drained]
+    eligible = [report.node for report in with_job if not report.why_unfit and not report.is_drained]
     if len(eligible) >= 2:
         return
     text = f"no node can run {facts.role}"

@@ -39,7 +39,7 @@ def miss_by_service(
         return Miss(f"no node reports {service} as up", f"get {service} running again. {make_up}")
 
     node, work = up[0]
-    own = next((found for found in facts.reported if found.node == node), None)
+    own = next((report for report in facts.reported if report.node == node), None)
     where = f"{service} is up on {node}"
     if own is None or own.work.origin != Origin.TIMER:
         hint = f"run the same `polity job add` on {node}, and then `polity job run {shell_word(facts.role)}`"
@@ -71,7 +71,7 @@ def evaluate_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> I
         text = f"{role} cannot run: it needs the service {service}, which has no active node and no standby"
         hint = f"start {service} again. If it was renamed, repeat `polity job add --with` with the new name"
         yield Problem(Level.WARNING, ProblemKind.APART, role, text, hint)
-    with_job = {found.node for found in facts.reported if found.work.origin == Origin.TIMER}
+    with_job = {report.node for report in facts.reported if report.work.origin == Origin.TIMER}
     for node in sorted(nodes - with_job):
         text = f"{node} does not have the job {role}, so the job will not run while {service} is on that node"
         yield Problem(
@@ -80,7 +80,7 @@ def evaluate_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> I
 
 
 def _service_of(facts: RoleFacts) -> str:
-    return max((found.work.with_service for found in facts.reported), default="")
+    return max((report.work.with_service for report in facts.reported), default="")
 
 
 def _runs_of(service: str, reports: Mapping[str, NodeReport]) -> list[tuple[str, WorkReport]]:

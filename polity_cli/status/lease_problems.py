@@ -29,7 +29,7 @@ def evaluate_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
 def _recent_losses(seat: SeatFacts, now_s: float) -> list[WorkInterruption]:
     if seat.tenure.is_paused or seat.tenure.exit_code == 0:
         return []
-    losses = [found for found in interruptions(seat.log) if found.ending.is_lost_lease]
+    losses = [interruption for interruption in interruptions(seat.log) if interruption.ending.is_lost_lease]
     if not losses or abs(now_s - losses[-1].at) > _STABLE_S:
         return []
     return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _WITHIN_S]

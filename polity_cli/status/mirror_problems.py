@@ -39,18 +39,18 @@ _EXPLAINED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
 
 def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list[Problem]:
     """Add the mirror to the row of a service, and return all problems of that service."""
-    replicas = sorted((found for found in facts.reported if has_mirror(found.work)), key=_rank)
+    replicas = sorted((report for report in facts.reported if has_mirror(report.work)), key=_rank)
     if not replicas:
         return problems
     row.mirror = _row_of(replicas)
     is_down = row.state in (ServiceState.DOWN, ServiceState.IDLE, ServiceState.CRASHING)
     is_blocked_already = any(problem.kind == ProblemKind.BLOCKED for problem in problems)
-    if is_down and not is_blocked_already and all(found.work.mirror_obstacle for found in replicas):
+    if is_down and not is_blocked_already and all(report.work.mirror_obstacle for report in replicas):
         problems = [problem for problem in problems if problem.kind not in _EXPLAINED]
         problems.append(_blocked(facts.role, replicas))
     if problem := _degraded(facts.role, row.mirror, replicas):
         # The advice for an unfit node would only lead back here.
-        stale = {found.node for found in replicas if found.work.why == found.work.mirror_obstacle != ""}
+        stale = {report.node for report in replicas if report.work.why == report.work.mirror_obstacle != ""}
         problems = [other for other in problems if other.kind != ProblemKind.UNFIT or other.node not in stale]
         problems.append(problem)
     return problems
@@ -63,7 +63,9 @@ def _rank(replica: Reported) -> int:
 
 def _row_of(replicas: Sequence[Reported]) -> Mirror:
     work = replicas[0].work
-    marked = max((found.work for found in replicas), key=lambda work: (work.only_copy_at, work.only_copy_on))
+    marked = max(
+        (report.work for report in replicas), key=lambda work: (work.only_copy_at, work.only_copy_on)
+    )
     return Mirror(
         resource=work.mirror,
         state=work.mirror_state,
@@ -109,7 +111,7 @@ def _confirmation_hint(role: str, node: str) -> str:
 
 
 def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Problem | None:
-    if len({found.work.mirror for found in replicas}) > 1:
+    if len({report.work.mirror for report in replicas}) > 1:
         text = (
             f"the nodes of {role} use different DRBD resource names, so the service could start with stale "
             "data"
@@ -139,7 +141,7 @@ def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Proble
 
 
 def _out_of_sync(role: str, resource: str, replicas: Sequence[Reported]) -> Problem | None:
-    text = out_of_sync_warning(found.work for found in replicas)
+    text = out_of_sync_warning(report.work for report in replicas)
     if not text:
         return None
     hint = (

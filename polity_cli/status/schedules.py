@@ -46,8 +46,8 @@ class ReportedSchedule(NamedTuple):
 def schedules_of(facts: RoleFacts, now_s: float) -> list[ReportedSchedule]:
     """Return the schedules by which a job is due, the newest first."""
     nodes_by_times = defaultdict(list)
-    for found in _nodes_with_cron_line(facts, now_s):
-        nodes_by_times[_meaning(found.work.line), found.work.zone].append(found)
+    for report in _nodes_with_cron_line(facts, now_s):
+        nodes_by_times[_meaning(report.work.line), report.work.zone].append(report)
     if not nodes_by_times and facts.use and facts.use.line:
         return [
             ReportedSchedule(facts.use.line, facts.use.zone, times_at(facts.use.line, facts.use.zone, now_s))
@@ -61,7 +61,7 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
     line = nodes[0].work.line
     zone = nodes[0].work.zone
     times = times_at(line, zone, now_s) or _reported_times(nodes, now_s)
-    since_at = min(found.work.scheduled_at for found in nodes)
+    since_at = min(report.work.scheduled_at for report in nodes)
     is_recorded = facts.use is not None and facts.use.line == line and facts.use.zone == zone
     # An agent learns of a crontab's line by a run, perhaps years after the line was written.
     may_be_older = is_recorded and not any(map(_is_added, nodes))
@@ -71,11 +71,11 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
 
 
 def _latest_arrival(schedule: ReportedSchedule) -> int:
-    return max(found.work.scheduled_at for found in schedule.nodes)
+    return max(report.work.scheduled_at for report in schedule.nodes)
 
 
-def _is_added(found: Reported) -> bool:
-    return found.work.origin == Origin.TIMER
+def _is_added(report: Reported) -> bool:
+    return report.work.origin == Origin.TIMER
 
 
 def times_at(line: str, zone: str, now_s: float) -> Times | None:
@@ -85,8 +85,8 @@ def times_at(line: str, zone: str, now_s: float) -> Times | None:
 
 def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
     """Take the slots from a node that knows the job's time zone, unless they are of another time."""
-    for found in nodes:
-        slots = found.work.slots
+    for report in nodes:
+        slots = report.work.slots
         times_s = [at for slot in slots if (at := slot_time(slot)) is not None]
         if len(times_s) == len(slots) == len(Times._fields):
             due_at, latest_at, next_at = times_s
@@ -98,36 +98,38 @@ def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
 
 def _nodes_with_cron_line(facts: RoleFacts, now_s: float) -> list[Reported]:
     """Return the nodes that still have a cron line for the job, or else the node that last had one."""
-    current = [found for found in facts.reported if found.work.line and _still_has_cron_line(found, now_s)]
+    current = [
+        report for report in facts.reported if report.work.line and _still_has_cron_line(report, now_s)
+    ]
     if current or not facts.reported:
         return current
-    called_last = sorted(facts.reported, key=lambda found: found.work.called_at)[-1]
+    called_last = sorted(facts.reported, key=lambda report: report.work.called_at)[-1]
     return [called_last] if called_last.work.line else []
 
 
-def _still_has_cron_line(found: Reported, now_s: float) -> bool:
+def _still_has_cron_line(report: Reported, now_s: float) -> bool:
     """Say False for a crontab that has skipped a time. Nobody tells polity when a line leaves a crontab."""
-    times = times_at(found.work.line, found.work.zone, now_s)
-    if _is_added(found) or times is None:
+    times = times_at(report.work.line, report.work.zone, now_s)
+    if _is_added(report) or times is None:
         return True
-    return found.work.called_at >= time_of(times.due).timestamp()
+    return report.work.called_at >= time_of(times.due).timestamp()
 
 
 def evaluate_schedules(
     facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float
 ) -> Iterator[Problem]:
     """Warn if nodes differ in the job's schedule, unless somebody is changing it just now."""
-    nodes = [found for schedule in schedules for found in schedule.nodes]
+    nodes = [report for schedule in schedules for report in schedule.nodes]
     zones = {schedule.zone for schedule in schedules if schedule.zone}  # a zone without a name may be any
     meanings = {_meaning(schedule.line) for schedule in schedules}
     if len(zones) <= 1 and len(meanings) <= 1:
         return
-    if any(_is_added(found) and abs(now_s - found.work.scheduled_at) < _CHANGE_S for found in nodes):
+    if any(_is_added(report) and abs(now_s - report.work.scheduled_at) < _CHANGE_S for report in nodes):
         return
     lines = []
-    for found in nodes:
-        in_zone = f" in {found.work.zone}" if len(zones) > 1 else ""
-        lines.append((found.node, f"'{found.work.line}'{in_zone}"))
+    for report in nodes:
+        in_zone = f" in {report.work.zone}" if len(zones) > 1 else ""
+        lines.append((report.node, f"'{report.work.line}'{in_zone}"))
     text = (
         f"the nodes have different schedules for {facts.role}, so it runs on all of these schedules: "
         f"{grouped(lines)}"

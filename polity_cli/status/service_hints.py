@@ -24,10 +24,10 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
     quoted = shell_word(facts.role)
     hint = f"`polity log {quoted}` shows each failure"
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
-    if can_pin_disk and any(_may_be_damaged_data(found.work, reason) for found in facts.reported):
+    if can_pin_disk and any(_may_be_damaged_data(report.work, reason) for report in facts.reported):
         # A pin alone would keep a server running that is between two failures.
         subcommand = (
-            "pin --no-start" if all(found.work.can_block_starts for found in facts.reported) else "pin"
+            "pin --no-start" if all(report.work.can_block_starts for report in facts.reported) else "pin"
         )
         hint += (
             ". To repair its data, if that is the cause, "
@@ -77,7 +77,7 @@ def _is_set_up_nowhere(facts: RoleFacts) -> bool:
 def _node_to_start_on(facts: RoleFacts, seat: SeatFacts) -> str | None:
     """Return a node that still has the service, preferably the one that ran it last."""
     last_holder = next((entry.holder for entry in seat.log if entry.holder not in (None, PAUSED)), None)
-    nodes = [found.node for found in facts.reported]
+    nodes = [report.node for report in facts.reported]
     if last_holder in nodes:
         return last_holder
     if nodes:
@@ -123,7 +123,7 @@ def why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
 
 
 def for_unfit_node(facts: RoleFacts, node: str) -> str:
-    work = next((found.work for found in facts.reported if found.node == node), None)
+    work = next((report.work for report in facts.reported if report.node == node), None)
     if work is None or work.why:
         return f"run `polity doctor` on {node}. If the role has an `only_if` check, try that manually"
     if work.failure:

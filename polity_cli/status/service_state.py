@@ -32,9 +32,9 @@ class ServiceCase:
     @property
     def is_up(self) -> bool | None:
         """Whether a holder has seen the service up. None if a holder reports nothing."""
-        if any(found.is_up for found in self._progress):
+        if any(service_progress.is_up for service_progress in self._progress):
             return True
-        if any(found.state is ProgressState.UNKNOWN for found in self._progress):
+        if any(service_progress.state is ProgressState.UNKNOWN for service_progress in self._progress):
             return None
         return False
 
@@ -45,10 +45,10 @@ class ServiceCase:
             return None
         view = self.facts.view
         for seat in self.facts.seats:
-            found = progress(view, seat.name)
+            service_progress = progress(view, seat.name)
             # A node that does not report may be dead. Its successor then only waits for the fence.
-            if found.state is ProgressState.STOPPING and found.node in view.reports:
-                return found.node
+            if service_progress.state is ProgressState.STOPPING and service_progress.node in view.reports:
+                return service_progress.node
         return None
 
     def _state(self) -> ServiceState:
@@ -62,7 +62,9 @@ class ServiceCase:
         if self._is_crashing():
             return ServiceState.CRASHING
         if self.working and all(map(_is_not_at_work, self._progress)):
-            is_starting = any(found.state is not ProgressState.STOPPED for found in self._progress)
+            is_starting = any(
+                service_progress.state is not ProgressState.STOPPED for service_progress in self._progress
+            )
             return ServiceState.STARTING if is_starting else ServiceState.STOPPED
         if self.working:
             return ServiceState.RUNNING
@@ -90,21 +92,21 @@ class ServiceCase:
         """Whether a stop takes too long. A supervisor that reports a stop will itself say when that is so."""
         if seat.pin or seat.left_on in self.facts.unfit:
             return True
-        phases = [found.work.phase for found in self.facts.reported if found.node == seat.left_on]
+        phases = [report.work.phase for report in self.facts.reported if report.node == seat.left_on]
         limit_s = LONGEST_START_S if Phase.STOPPING in phases else HAND_OVER_S
         return seat.age_s(self.now_s) >= limit_s
 
     def _progress_of(self, seat: SeatFacts) -> ServiceProgress:
-        found = progress(self.facts.view, seat.name)
+        service_progress = progress(self.facts.view, seat.name)
         # The run that reports may be a standby next to a holder of an early release, which does not report.
-        if found.work is None and seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
-            return found._replace(state=ProgressState.UNKNOWN)
-        return found
+        if service_progress.work is None and seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
+            return service_progress._replace(state=ProgressState.UNKNOWN)
+        return service_progress
 
 
-def _is_not_at_work(found: ServiceProgress) -> bool:
+def _is_not_at_work(service_progress: ServiceProgress) -> bool:
     """Whether a holder's service is starting or stopped. Without its mount it runs, but is not up."""
-    if found.state is ProgressState.STOPPED:
-        return found.work is not None and found.work.is_down
+    if service_progress.state is ProgressState.STOPPED:
+        return service_progress.work is not None and service_progress.work.is_down
     # The holder of a `polity run` service is starting while it waits for the previous command to stop.
-    return found.state in (ProgressState.STARTING, ProgressState.STOPPING)
+    return service_progress.state in (ProgressState.STARTING, ProgressState.STOPPING)

@@ -94,13 +94,15 @@ def _problems(node: str, work: WorkReport) -> Iterator[Problem]:
 
 def _data_disks(node: str, work: WorkReport) -> Iterator[Problem]:
     for effect, (level, kind, summary) in _DATA_DISK_PROBLEMS.items():
-        found = [service_problem for service_problem in problems_in(work) if service_problem.effect == effect]
-        if found:
+        matching = [
+            service_problem for service_problem in problems_in(work) if service_problem.effect == effect
+        ]
+        if matching:
             text = (
                 f"{work.role} {summary} on {node}: "
-                f"{'; '.join(service_problem.text for service_problem in found)}"
+                f"{'; '.join(service_problem.text for service_problem in matching)}"
             )
-            yield Problem(level, kind, work.role, text, f"on {node}: {found[0].hint}", node)
+            yield Problem(level, kind, work.role, text, f"on {node}: {matching[0].hint}", node)
 
 
 def _shared_members(managed_services: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:

@@ -232,17 +232,19 @@ def _outcome(error: PolityError | None) -> str:
     return "error"
 
 
-def _voters(found: VoterList) -> VoterHealth:
-    unwritable = tuple(row.node for row in found.voters if row.enrolled and row.disk_fault)
-    silent = tuple(row.node for row in found.voters if row.enrolled and not row.answers)
-    return VoterHealth(found.population, found.quorum_margin, advice_on_voters(found), unwritable, silent)
+def _voters(voter_list: VoterList) -> VoterHealth:
+    unwritable = tuple(row.node for row in voter_list.voters if row.enrolled and row.disk_fault)
+    silent = tuple(row.node for row in voter_list.voters if row.enrolled and not row.answers)
+    return VoterHealth(
+        voter_list.population, voter_list.quorum_margin, advice_on_voters(voter_list), unwritable, silent
+    )
 
 
 def _nodes(
-    session: Session, found: VoterList | None, reports: Mapping[str, NodeReport]
+    session: Session, voter_list: VoterList | None, reports: Mapping[str, NodeReport]
 ) -> list[dict[str, object]]:
     """List Serf's members, and the voters that Serf does not know. Of those that have left, only voters."""
-    voters = {row.node for row in found.voters if row.enrolled} if found else set()
+    voters = {row.node for row in voter_list.voters if row.enrolled} if voter_list else set()
     known = {
         node.name: node.status
         for node in session.members()

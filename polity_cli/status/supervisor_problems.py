@@ -18,9 +18,9 @@ def _as_pinned(facts: RoleFacts, seat: SeatFacts) -> SeatFacts:
     if seat.pin is None:
         return seat
     node = seat.pin.node
-    for found in facts.reported:
-        if found.node == node and found.work.is_pinned and found.work.is_running:
-            tenure = seat.tenure._replace(holder=node, term=found.work.term)
+    for report in facts.reported:
+        if report.node == node and report.work.is_pinned and report.work.is_running:
+            tenure = seat.tenure._replace(holder=node, term=report.work.term)
             return seat._replace(tenure=tenure, gone="", idle=None, left_on=None)
     if seat.tenure.holder == node and not seat.idle:  # it sends no report, but it renews its lease
         return seat

@@ -107,7 +107,7 @@ class RoleFacts(NamedTuple):
     @property
     def origin(self) -> str:
         """How the role was set up, as far as a node reports that."""
-        origins = {found.work.origin for found in self.reported}
+        origins = {report.work.origin for report in self.reported}
         return next((origin for origin in _COMMANDS if origin in origins), Origin.RUN)
 
     @property

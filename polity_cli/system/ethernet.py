@@ -56,23 +56,23 @@ class Announcer:
 
 def who_has(ips: Collection[IP], interface: int) -> defaultdict[IP, set[str]]:
     """Return the hardware addresses of the cards that answer for each address. Raises OSError."""
-    found: defaultdict[IP, set[str]] = defaultdict(set)
+    owners: defaultdict[IP, set[str]] = defaultdict(set)
     with ExitStack() as stack:
         link = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
         hardware = _bind(link, interface, protocol=_ARP)
         if not hardware:
-            return found
+            return owners
         sockets = {4: link}
         if any(ip.version == 6 for ip in ips):
             sockets[6] = stack.enter_context(_icmp_socket())
         for _ in range(_PROBES):
             for ip in ips:
                 _probe(sockets[ip.version], ip, interface, hardware)
-            _collect(list(sockets.values()), found)
+            _collect(list(sockets.values()), owners)
         own = _own_hardware()
-    for answers in found.values():
+    for answers in owners.values():
         answers -= own  # another card of this machine may be on the same Ethernet
-    return found
+    return owners
 
 
 def _probe(sock: socket.socket, ip: IP, interface: int, hardware: bytes) -> None:
@@ -84,24 +84,24 @@ def _probe(sock: socket.socket, ip: IP, interface: int, hardware: bytes) -> None
     sock.sendto(message, (str(group), 0, 0, interface))
 
 
-def _collect(sockets: list[socket.socket], found: defaultdict[IP, set[str]]) -> None:
+def _collect(sockets: list[socket.socket], owners: defaultdict[IP, set[str]]) -> None:
     deadline = Deadline(_PROBE_S)
     while deadline.left_s():
         readable, _, _ = select.select(sockets, [], [], deadline.left_s())
         for sock in readable:
             with suppress(struct.error):  # a short packet is no answer
-                _read_answer(sock, found)
+                _read_answer(sock, owners)
 
 
-def _read_answer(sock: socket.socket, found: defaultdict[IP, set[str]]) -> None:
+def _read_answer(sock: socket.socket, owners: defaultdict[IP, set[str]]) -> None:
     packet = sock.recv(2048)
     if sock.family == socket.AF_PACKET:
         hardware, sender = _ARP_SENDER.unpack_from(packet)
-        found[IPv4Address(sender)].add(hardware.hex(":"))
+        owners[IPv4Address(sender)].add(hardware.hex(":"))
         return
     kind, _, target, option, _, hardware = _DISCOVERY.unpack_from(packet)
     if kind == _ADVERTISEMENT and option == _TARGET_HARDWARE:
-        found[IPv6Address(target)].add(hardware.hex(":"))
+        owners[IPv6Address(target)].add(hardware.hex(":"))
 
 
 def _own_hardware() -> set[str]:

@@ -31,12 +31,12 @@ def sessions() -> list[LoginSession]:
         entries = list(os.scandir(RECORDS))
     except FileNotFoundError:
         return []
-    found = []
+    result = []
     for entry in entries:
         if entry.name.isalnum():  # the others are pipes and unfinished records
             with suppress(FileNotFoundError):
-                found.append(_read(entry.path, entry.inode()))
-    return [session for session in found if session is not None]
+                result.append(_read(entry.path, entry.inode()))
+    return [session for session in result if session is not None]
 
 
 @lru_cache(maxsize=1024)

@@ -74,12 +74,12 @@ def family(pid: int) -> Iterator[int]:
 
 def children(pid: int) -> Iterator[int]:
     """Yield the children of all threads of a process."""
-    found: list[str] = []
+    pids: list[str] = []
     with suppress(*_GONE_OR_HIDDEN):
         for thread in os.listdir(f"/proc/{pid}/task"):
             with suppress(*_GONE_OR_HIDDEN), open(f"/proc/{pid}/task/{thread}/children") as file:
-                found += file.read().split()
-    yield from map(int, found)
+                pids += file.read().split()
+    yield from map(int, pids)
 
 
 def state_of(pid: int) -> str:
@@ -125,12 +125,12 @@ def of_environment(*entries: str) -> list[int]:
 
     Processes whose environment this user may not read are left out.
     """
-    wanted, found = {entry.encode(errors="surrogateescape") for entry in entries}, []
+    wanted, pids = {entry.encode(errors="surrogateescape") for entry in entries}, []
     for name in filter(str.isdecimal, os.listdir("/proc")):
         with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:
             if wanted.issubset(file.read().split(b"\0")) and is_running(int(name)):
-                found.append(int(name))
-    return found
+                pids.append(int(name))
+    return pids
 
 
 def signal_all(pids: Iterable[int], number: int) -> None:

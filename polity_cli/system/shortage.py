@@ -36,16 +36,16 @@ _BY_MESSAGE = {
 
 def shortage(error: BaseException) -> Unfit | None:
     """Return an error that names the exhausted resource, or None if `error` has another cause."""
-    found = _MEMORY if isinstance(error, MemoryError) else None
+    exhausted = _MEMORY if isinstance(error, MemoryError) else None
     if isinstance(error, OSError):
-        found = _BY_ERRNO.get(error.errno or 0)
+        exhausted = _BY_ERRNO.get(error.errno or 0)
     elif isinstance(error, RuntimeError | ImportError):
-        found = next((resource for text, resource in _BY_MESSAGE.items() if text in str(error)), None)
-    if found is None:
+        exhausted = next((resource for text, resource in _BY_MESSAGE.items() if text in str(error)), None)
+    if exhausted is None:
         return None
-    message, hint = found
+    message, hint = exhausted
     name = getattr(error, "filename", None)
-    return Unfit(f"{message}: {name}" if name and found is _DISK else message, hint=hint)
+    return Unfit(f"{message}: {name}" if name and exhausted is _DISK else message, hint=hint)
 
 
 def end_on_shortage() -> None:

@@ -160,7 +160,7 @@ def show(names: Sequence[str], properties: Collection[str]) -> list[State]:
     if not names:
         return []
     output = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names)
-    output = _COMMAND.sub(lambda found: found[0].replace("\n", " "), output)
+    output = _COMMAND.sub(lambda match: match[0].replace("\n", " "), output)
     return [_parse_state(block, properties) for block in output.split("\n\n")]
 
 
@@ -176,14 +176,14 @@ def _parse_state(block: str, properties: Collection[str]) -> State:
 
 def closure(names: Iterable[str], relations: Collection[str], more: Collection[str] = ()) -> dict[str, State]:
     """Return these units and all that these relations lead to, with `more` properties. Raises Unfit."""
-    found: dict[str, State] = {}
+    states_by_name: dict[str, State] = {}
     new = sorted(names)
     while new:
         states = show(new, [*relations, *more])
-        found.update(zip(new, states, strict=True))
+        states_by_name.update(zip(new, states, strict=True))
         related = {name for state in states for key in relations for name in names_in(state[key])}
-        new = sorted(related - found.keys())
-    return found
+        new = sorted(related - states_by_name.keys())
+    return states_by_name
 
 
 def is_down(state: State) -> bool:
@@ -225,15 +225,15 @@ def failure_in(value: str) -> str:
 def settings(unit: str, section: str) -> list[tuple[str, str]]:
     """Return the keys and values of a section of a unit's files (systemd.syntax(7)). Raises Unfit."""
     text = re.sub(r"(?m)^[ \t]*[#;].*\n", "", systemctl("cat", "--", unit))
-    found = []
+    result = []
     current = ""
     for line in map(str.strip, text.replace("\\\n", " ").split("\n")):
         if line.startswith("["):
             current = line
         elif current == f"[{section}]" and "=" in line:
             key, _, value = line.partition("=")
-            found.append((key.strip(), value.strip()))
-    return found
+            result.append((key.strip(), value.strip()))
+    return result
 
 
 def unit_folder(wanted: str) -> str:

@@ -26,10 +26,10 @@ class Waker:
         ready = select.poll()
         for fd in (self._alarm.fileno(), self._read_end.fileno(), *fds):
             ready.register(fd, select.POLLIN)
-        found = {fd for fd, _ in ready.poll()}
+        ready_fds = {fd for fd, _ in ready.poll()}
         with suppress(BlockingIOError):
             self._read_end.recv(4096, socket.MSG_DONTWAIT)
-        return found.intersection(fds)
+        return ready_fds.intersection(fds)
 
     def close(self) -> None:
         self._write_end.close()

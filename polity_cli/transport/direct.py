@@ -511,8 +511,8 @@ class DirectNetwork:
         readable.poll(max(0.0, until_s - self._clock()) * 1000 + 1)
 
     def _next_direct(self) -> Received | None:
-        while (found := self._link.next()) is not None:
-            number, node, answer = found
+        while (incoming := self._link.next()) is not None:
+            number, node, answer = incoming
             self._is_agent_silent = False
             self._has_heard_agent = True
             if number == NOTICE and answer == ABSENT:

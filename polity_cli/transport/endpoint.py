@@ -47,10 +47,10 @@ def events_tag(namespace: str) -> str:
 
 def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
     """The agents that have published an endpoint, by node. Raises SerfError."""
-    found = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
+    endpoints = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
     return {
         member.name: Peer(endpoint.host or member.addr, endpoint)
-        for member, endpoint in found
+        for member, endpoint in endpoints
         if endpoint is not None
     }
 

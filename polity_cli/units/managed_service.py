@@ -248,8 +248,8 @@ class ManagedService(NamedTuple):
 
     def command(self) -> list[str]:
         """Read the words of the supervisor's ExecStart=, the one record of a tie. Empty without the file."""
-        found = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)
-        return args_of(found[1]) if found else []
+        match = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)
+        return args_of(match[1]) if match else []
 
     def options(self) -> list[str]:
         return SupervisorCommand.of(self.command()).options

@@ -67,7 +67,7 @@ class WatchdogSelector:
         """Open the first usable device. Raises OSError."""
         wanted = watchdog_devices.candidates(self._choice)
         if self._candidates is None:  # an earlier owner may have left its device armed
-            wanted = _last_opened() or sorted(wanted, key=lambda found: not found.is_active)
+            wanted = _last_opened() or sorted(wanted, key=lambda candidate: not candidate.is_active)
         device = watchdog_devices.open_first(wanted, self._choice)
         self.opened = device.candidate
         with suppress(OSError):
@@ -77,7 +77,7 @@ class WatchdogSelector:
 
 def _last_opened() -> list[Candidate]:
     path = read(_LAST_DEVICE)
-    return [found for found in watchdog_devices.listed() if found.path == path]
+    return [device for device in watchdog_devices.listed() if device.path == path]
 
 
 class Owner:

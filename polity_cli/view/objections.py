@@ -47,15 +47,15 @@ class Objection(NamedTuple):
 
 def objections(view: View, seat: str, target: str | None = None) -> list[Objection]:
     """Return the reasons not to stop the service on a seat, and not to start it on `target` if given."""
-    found = [
+    objections = [
         *pin_objections(view, seat, target),
         *_blocks(view, seat),
         *_running_jobs(view, seat),
         *_mirror(view, seat, target),
     ]
     if target is not None:
-        found += target_objections(view, seat, target)
-    return found
+        objections += target_objections(view, seat, target)
+    return objections
 
 
 def target_objections(view: View, seat: str, target: str) -> list[Objection]:
@@ -98,25 +98,27 @@ def _mirror(view: View, seat: str, target: str | None) -> Iterator[Objection]:
 
 
 def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
-    found = standby(view, seat, target)
+    eligibility = standby(view, seat, target)
     disk_fault = view.reports[target].disk_fault if target in view.reports else ""
     has_withdrawn = any(work.has_withdrawn for work in view.work(seat).get(target, ()))
     if target in view.drained:
         yield Objection(Concern.TARGET_DRAINED, target, f"{target} is drained", "it is drained")
-    elif found.is_unfit and disk_fault:
+    elif eligibility.is_unfit and disk_fault:
         yield Objection(Concern.TARGET_UNFIT, target, f"{target} cannot write to disk", disk_fault)
-    elif found.is_unfit and (found.place is None or has_withdrawn):
+    elif eligibility.is_unfit and (eligibility.place is None or has_withdrawn):
         yield Objection(
-            Concern.TARGET_UNFIT, target, f"{target} is not eligible to take over {seat}", found.why
+            Concern.TARGET_UNFIT, target, f"{target} is not eligible to take over {seat}", eligibility.why
         )
-    elif found.is_unfit:
-        text = f"{seat} may not start on {target}, because {found.why}"
-        yield Objection(Concern.TARGET_SUSPECT, target, text, found.why)
-    elif found.state is Eligibility.UNKNOWN:
-        text = f"cannot determine whether {target} can start {seat}, because {found.why}"
-        yield Objection(Concern.TARGET_UNKNOWN, target, text, found.why)
-    elif found.state is not Eligibility.READY:
-        yield Objection(Concern.TARGET_ABSENT, target, f"{target} is not a standby for {seat}", found.why)
+    elif eligibility.is_unfit:
+        text = f"{seat} may not start on {target}, because {eligibility.why}"
+        yield Objection(Concern.TARGET_SUSPECT, target, text, eligibility.why)
+    elif eligibility.state is Eligibility.UNKNOWN:
+        text = f"cannot determine whether {target} can start {seat}, because {eligibility.why}"
+        yield Objection(Concern.TARGET_UNKNOWN, target, text, eligibility.why)
+    elif eligibility.state is not Eligibility.READY:
+        yield Objection(
+            Concern.TARGET_ABSENT, target, f"{target} is not a standby for {seat}", eligibility.why
+        )
 
 
 def _missing_jobs(view: View, seat: str, target: str) -> Iterator[Objection]:

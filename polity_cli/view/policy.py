@@ -60,15 +60,15 @@ class Ruling(NamedTuple):
 
 
 def ruling(
-    operation: Operation, found: Iterable[Objection], *, force: bool = False, wait_for_jobs: bool = False
+    operation: Operation, objections: Iterable[Objection], *, force: bool = False, wait_for_jobs: bool = False
 ) -> Ruling:
-    """Apply the table to the objections that were `found`.
+    """Apply the table to the objections that were `objections`.
 
     With `force`, a command warns instead of refusing or waiting, except that it still refuses a pinned
     service. With `wait_for_jobs`, it waits for a running job.
     """
     by_handling: dict[Handling, list[Objection]] = {handling: [] for handling in Handling}
-    for objection in found:
+    for objection in objections:
         handling = _TABLE[objection.concern][operation]
         if wait_for_jobs and objection.concern is Concern.JOB_RUNNING:
             handling = WAIT

@@ -30,7 +30,7 @@ def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
         return {}
     except OSError as error:
         raise ledger_error(error, state_dir) from error
-    found = {}
+    ledgers = {}
     for name in names:
         if name.startswith(f"{namespace}@") and name.endswith(_SUFFIX):
             path = os.path.join(state_dir, name)
@@ -40,8 +40,8 @@ def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
                     (node,) = db.execute("SELECT node FROM self").fetchone()
             except (*FAULTS, TypeError) as error:
                 raise ledger_error(error, path) from error
-            found[str(node)] = path
-    return found
+            ledgers[str(node)] = path
+    return ledgers
 
 
 def copy_ledger(path: str, copy: str) -> None:

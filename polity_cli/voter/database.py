@@ -220,10 +220,10 @@ class LedgerDb:
     def check(self) -> list[str]:
         """Return the faults that SQLite's integrity check finds."""
         try:
-            found = [row[0] for row in self._connection.execute("PRAGMA quick_check")]
+            messages = [row[0] for row in self._connection.execute("PRAGMA quick_check")]
         except FAULTS as error:
             return [str(error)]
-        return [] if found == ["ok"] else found
+        return [] if messages == ["ok"] else messages
 
     def _sync(self) -> None:
         """Sync the log once, to make the commits durable that this connection found when it was opened."""

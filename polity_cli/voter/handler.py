@@ -148,19 +148,19 @@ def _abstain(ledger: Ledger, message: m.Message) -> m.Reply | None:
 def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
     with ledger.transaction(ELECTORATE) as transaction:  # to read identity, roles and leases consistently
         me = transaction.me
-        found = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
+        rows = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
         leased_s = ledger.leased_s()
     refusal = _refuse(me, query)
     if refusal is not None:
         return refusal
     roles: list[str] = []
     room = codec.RESPONSE_BYTES - _ROLE_LIST_HEAD_BYTES
-    for role in found:
+    for role in rows:
         room -= len(role.encode()) + 2
         if room < 0:
             break
         roles.append(role)
-    more = len(roles) < len(found) or len(found) == _ROLES_PER_REPLY
+    more = len(roles) < len(rows) or len(rows) == _ROLES_PER_REPLY
     return m.RoleList(query.attempt, *me[:3], tuple(roles), more, leased_s, me.serial)
 
 
@@ -246,14 +246,14 @@ def _queue(ledger: Ledger, query: m.QueueQuery) -> m.Queue | m.Excerpt | None:
 def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
     with ledger.transaction(query.role) as transaction:
         me = transaction.me
-        found = ledger.history(query.role, query.before, limit=_TENURES_PER_REPLY + 1)
+        entries = ledger.history(query.role, query.before, limit=_TENURES_PER_REPLY + 1)
     refusal = _refuse(me, query)
     if refusal is not None:
         return refusal
     # Send as many tenures as fit. A single tenure always fits, however long it is.
-    for count in range(min(len(found), _TENURES_PER_REPLY), -1, -1):
-        more = count < len(found)
-        page = tuple(history.complete_terms(found[:count], more))
+    for count in range(min(len(entries), _TENURES_PER_REPLY), -1, -1):
+        more = count < len(entries)
+        page = tuple(history.complete_terms(entries[:count], more))
         try:
             reply = m.TenureList(query.attempt, me.voter, me.polity, me.epoch, page, more, me.serial)
             codec.encode(reply)

@@ -105,8 +105,8 @@ class Identity:
         return bool(host and recorded) and not _is_alike(host, recorded) and not self.is_named_like_host
 
     def _read(self) -> Marks | None:
-        found = dict(line.partition("=")[::2] for line in _text(self.path).splitlines())
-        return Marks(*map(found.__getitem__, Marks._fields)) if found.keys() >= set(Marks._fields) else None
+        fields = dict(line.partition("=")[::2] for line in _text(self.path).splitlines())
+        return Marks(*map(fields.__getitem__, Marks._fields)) if fields.keys() >= set(Marks._fields) else None
 
     def _write(self, marks: Marks) -> None:
         text = "".join(f"{name}={mark}\n" for name, mark in marks._asdict().items())

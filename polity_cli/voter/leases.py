@@ -193,7 +193,7 @@ def waiters(db: LedgerDb) -> dict[str, tuple[places.Place, ...]]:
     by_key: dict[str, Leases] = {}
     for name, lease in _load(db, "role BETWEEN ? AND ?", *_PLACES).items():
         by_key.setdefault(name[: places.KEY_LENGTH], {})[name] = lease
-    return {key: found for key, leases in by_key.items() if (found := _places(leases))}
+    return {key: queue for key, leases in by_key.items() if (queue := _places(leases))}
 
 
 def _places(leases: Leases) -> tuple[places.Place, ...]:

@@ -107,13 +107,13 @@ def of_row(db: LedgerDb, row: tuple[Any, ...]) -> Register:
 def of_roles(db: LedgerDb, roles: Collection[str], electorate: Register) -> dict[str, Register]:
     """Return the registers of these roles with the horizons of the `electorate` register applied."""
     names = tuple(roles)
-    found = {}
+    result = {}
     for at in range(0, len(names), _ROLES_PER_STATEMENT):
         batch = names[at : at + _ROLES_PER_STATEMENT]
         for row in db.execute(_SELECT_SOME.format(", ".join("?" * len(batch))), batch):
-            found[row[0]] = of_row(db, row)
+            result[row[0]] = of_row(db, row)
     horizons = electorate.confirmed_ballot, horizon.accepted(electorate)
-    return {role: horizon.applied(found.get(role), *horizons) for role in names}
+    return {role: horizon.applied(result.get(role), *horizons) for role in names}
 
 
 def with_fast_votes(db: LedgerDb) -> dict[str, Register]:
@@ -195,11 +195,11 @@ def after(db: LedgerDb, role: str, limit: int) -> list[tuple[str, Register]]:
 
 def ballots_after(db: LedgerDb, role: str, limit: int) -> list[RoleBallots]:
     """Return the ballots of the roles after `role` in byte order: at most `limit`."""
-    found = []
+    result = []
     for row in db.execute(_SELECT_BALLOTS, (role, limit), (*_TYPES[:8], str, bytes)):
         forgotten = row[7] if row[8] is None and Tenure(row[7], row[8], row[9]).is_forgotten else 0
-        found.append(RoleBallots(row[0], Ballot(*row[1:4]), Ballot(*row[4:7]), forgotten))
-    return found
+        result.append(RoleBallots(row[0], Ballot(*row[1:4]), Ballot(*row[4:7]), forgotten))
+    return result
 
 
 def new_entries(before: Register, after: Register, at: int, reason: str = "") -> list[HistoryEntry]:
@@ -207,11 +207,11 @@ def new_entries(before: Register, after: Register, at: int, reason: str = "") ->
 
     A vote in a fast round also reveals the vacancy before it, which the voter may have missed.
     """
-    found = []
+    result = []
     if after.tenure != before.tenure:
         if after.accepted.is_fast:
-            found.append(entry_of(after.tenure.vacancy_before(), at, is_chosen=False))
-        found.append(entry_of(after.tenure, at, is_chosen=False, reason=reason))
+            result.append(entry_of(after.tenure.vacancy_before(), at, is_chosen=False))
+        result.append(entry_of(after.tenure, at, is_chosen=False, reason=reason))
     if after.confirmed != before.confirmed:
-        found.append(entry_of(after.confirmed, at, is_chosen=True))
-    return [entry for entry in found if entry.term]
+        result.append(entry_of(after.confirmed, at, is_chosen=True))
+    return [entry for entry in result if entry.term]

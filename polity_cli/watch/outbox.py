@@ -283,11 +283,11 @@ class Outbox:
         except FileNotFoundError:
             return
         try:
-            found = json.loads(data)
-            version = found["version"]
+            fields = json.loads(data)
+            version = fields["version"]
             if version == _VERSION:
-                self.polity = _text(found["polity"])
-                self._sinks = {_text(name): _from_json(part) for name, part in found["sinks"].items()}
+                self.polity = _text(fields["polity"])
+                self._sinks = {_text(name): _from_json(part) for name, part in fields["sinks"].items()}
                 return
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise BadConfiguration(

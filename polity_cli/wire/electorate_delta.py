@@ -22,20 +22,20 @@ def delta_of(base: bytes, data: bytes) -> bytes:
     pieces: list[bytes | list[int]] = []
     covered = at = 0
     while at < len(data):
-        found = offsets.get(data[at : at + _MIN_COPY_BYTES])
-        if found is None:
+        offset = offsets.get(data[at : at + _MIN_COPY_BYTES])
+        if offset is None:
             at += 1
             continue
         length = _MIN_COPY_BYTES
         while (
             at + length < len(data)
-            and found + length < len(base)
-            and data[at + length] == base[found + length]
+            and offset + length < len(base)
+            and data[at + length] == base[offset + length]
         ):
             length += 1
         if covered < at:
             pieces.append(data[covered:at])
-        pieces.append([found, length])
+        pieces.append([offset, length])
         covered = at = at + length
     if covered < at:
         pieces.append(data[covered:])

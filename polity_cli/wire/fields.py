@@ -77,16 +77,16 @@ def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
         for cached_check, entries in _recent.copy():  # other threads may append meanwhile
             if cached_check is check:
                 known |= entries
-        found = []
+        result = []
         for data in array(value):
             if not isinstance(data, bytes):
                 raise Garbled("the message header is too long")
             entry = known.get(data)
             if entry is None:
                 entry = known[data] = check(unpack(data, len(data)))
-            found.append(entry)
-        _recent.append((check, dict(zip(array(value), found, strict=True))))
-        return tuple(found)
+            result.append(entry)
+        _recent.append((check, dict(zip(array(value), result, strict=True))))
+        return tuple(result)
 
     return checked
 

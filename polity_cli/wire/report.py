@@ -342,16 +342,16 @@ def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:
 
 
 def _checked(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    result: dict[str, Any] = {}
     for key, value in data.items() if isinstance(data, dict) else ():
         match defaults.get(key), value:
             case str(), str():
-                found[key] = value[:_LONGEST_TEXT]
+                result[key] = value[:_LONGEST_TEXT]
             case tuple(), list() | tuple():
-                found[key] = tuple(
+                result[key] = tuple(
                     text[:_LONGEST_TEXT] for text in value[:_MOST_MEMBERS] if isinstance(text, str)
                 )
             case (int(), int()) | (float(), int() | float()):
                 if 0 <= value < (_LAST_TIME if key.endswith(("_at", "_s")) else _LARGEST):
-                    found[key] = value
-    return found
+                    result[key] = value
+    return result

@@ -17,15 +17,15 @@ def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tup
     invocation.restart_clock()
     try:
         invocation.settings = Location(*map(options.get, Location._fields)).settings()
-        found = retire_if_last(invocation.connect(), role, int(options.get("max", 1)), invocation.deadline)
+        removal = retire_if_last(invocation.connect(), role, int(options.get("max", 1)), invocation.deadline)
     except PolityError as error:  # the removal itself needs no cluster
-        found = RoleRemoval(obstacle=str(error))
-    if found.is_retired:
+        removal = RoleRemoval(obstacle=str(error))
+    if removal.is_retired:
         return True, f"No other node has {role}, so the role is retired."
-    if found.nodes:
-        return False, f"{role} is still set up on {', '.join(found.nodes)}."
+    if removal.nodes:
+        return False, f"{role} is still set up on {', '.join(removal.nodes)}."
     forget = f"polity forget {shell_word(role)}"
     return False, (
-        f"The role {role} is not retired: {found.obstacle}. After you have removed it from all nodes, run "
+        f"The role {role} is not retired: {removal.obstacle}. After you have removed it from all nodes, run "
         f"`{forget}`."
     )

@@ -112,7 +112,7 @@ def _param_of_run(name: str) -> click.Parameter:
     """Copy a parameter of `polity run`. Its help loses a condition such as "With a slot: "."""
     param = copy(next(param for param in run.params if param.name == name))
     if isinstance(param, click.Option):
-        param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda found: found[1].upper(), param.help or "")
+        param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda match: match[1].upper(), param.help or "")
     return param
 
 

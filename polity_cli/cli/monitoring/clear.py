@@ -56,14 +56,14 @@ def clear(role: str, node: str | None, options: Options) -> int:
                 "running, run `polity doctor` there",
             )
         remembered = {name: _cleared(work) for name, work in sorted(answers.items())}
-        found = {name: what for name, what in remembered.items() if what}
+        clearable = {name: what for name, what in remembered.items() if what}
         silent = [name for name in nodes if name not in answers]
-        lines = [f"cleared on {name}: {what}" for name, what in found.items()]
-        if not found:
+        lines = [f"cleared on {name}: {what}" for name, what in clearable.items()]
+        if not clearable:
             lines.append(f"{role} had nothing to clear")
         if silent:
             lines.append(f"no answer from {', '.join(silent)}")
-        data = {"outcome": "cleared", "role": role, "cleared": [*found], "silent": silent}
+        data = {"outcome": "cleared", "role": role, "cleared": [*clearable], "silent": silent}
         return invocation.report(Answer(data, "\n".join(map(printable, lines)), _unreached(session, silent)))
 
 

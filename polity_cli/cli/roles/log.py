@@ -106,29 +106,29 @@ def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
     return _answer(invocation, role, limit, _FoundLog(role_log, events, note))
 
 
-def _answer(invocation: Invocation, role: str, limit: int, found: _FoundLog) -> Answer:
-    role_log = found.log
+def _answer(invocation: Invocation, role: str, limit: int, log: _FoundLog) -> Answer:
+    role_log = log.log
     data = {
         "role": role,
         "outcome": "vacant" if role_log.is_empty else "told",
         "tenures": [_row(entry, earlier) for entry, earlier in _oldest_first(role_log.entries)],
-        "events": [{"seen": utc(event.at), "node": event.node, "text": event.text} for event in found.events],
+        "events": [{"seen": utc(event.at), "node": event.node, "text": event.text} for event in log.events],
         "missing": missing(role_log.entries)[::-1],
         "lacks_early_terms": role_log.lacks_early_terms(limit),
-        "source": "ledger" if found.is_cached else "quorum",
+        "source": "ledger" if log.is_cached else "quorum",
         "seconds": invocation.seconds(),
     }
     if role_log.is_empty:
-        return Answer(data, error=never_held(role, FROM_LEDGER if found.is_cached else ""))
+        return Answer(data, error=never_held(role, FROM_LEDGER if log.is_cached else ""))
     lines = []
     if role_log.lacks_early_terms(limit):
-        who = "this node's ledger" if found.is_cached else "the reachable voters"
+        who = "this node's ledger" if log.is_cached else "the reachable voters"
         lines.append(f"...  earlier terms are not available from {who}")
     if role_log.entries:
-        lines += _lines(role_log.entries, found.events)
+        lines += _lines(role_log.entries, log.events)
     if role_log.term > role_log.newest_term:
         lines.append(f"...  the role is in term {role_log.term} now")
-    return Answer(data, "\n".join(lines), note=found.note)
+    return Answer(data, "\n".join(lines), note=log.note)
 
 
 def _oldest_first(entries: Sequence[HistoryEntry]) -> Iterator[tuple[HistoryEntry, HistoryEntry | None]]:

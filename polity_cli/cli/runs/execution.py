@@ -87,7 +87,7 @@ def _content(
         outcome = result_of(runs.started.ended).outcome
         cause = ending_of(runs.started.ended.reason).cause
     held = None if run is None else run.held
-    by_number = {found.attempt: found for found in (*attempts.progress.runs, *runs.slot_runs)}
+    by_number = {slot_run.attempt: slot_run for slot_run in (*attempts.progress.runs, *runs.slot_runs)}
     return run_report.content(
         held.job.role if held is not None and held.job.seat > 1 else job.role,
         outcome,

@@ -127,8 +127,8 @@ def _open_files() -> list[tuple[int, os.stat_result]]:
         fds = sorted(map(int, os.listdir("/proc/self/fd")))
     except OSError:
         fds = [1, 2]
-    found = []
+    result = []
     for fd in fds:
         with suppress(OSError):  # the descriptor that listed the directory is closed by now
-            found.append((fd, os.fstat(fd)))
-    return found
+            result.append((fd, os.fstat(fd)))
+    return result

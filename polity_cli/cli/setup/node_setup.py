@@ -194,9 +194,9 @@ def _role(node: NodeSetup) -> str:
 
 
 def _state(progress: BootstrapProgress) -> str:
-    if (found := progress.found) is not None:
-        names = ", ".join(voter.node for voter in found.electorate.voters)
-        size = size_of(found.electorate.current, answering=found.quorum + found.quorum_margin)
+    if (voter_list := progress.found) is not None:
+        names = ", ".join(voter.node for voter in voter_list.electorate.voters)
+        size = size_of(voter_list.electorate.current, answering=voter_list.quorum + voter_list.quorum_margin)
         return f"The cluster is ready: {names}; {size}."
     if not progress.expected:
         return (
@@ -226,9 +226,9 @@ def _ports(node: NodeSetup, changes: SetupChanges) -> str:
 
 
 def _advice(machine: LocalMachine, node: NodeSetup, progress: BootstrapProgress) -> Iterator[str]:
-    if (found := progress.found) is None:
+    if (voter_list := progress.found) is None:
         return
-    electorate = found.electorate
+    electorate = voter_list.electorate
     is_listed = any(voter.node == node.name for voter in electorate.voters)
     if is_listed and not node.votes:
         yield (
@@ -246,12 +246,12 @@ def _advice(machine: LocalMachine, node: NodeSetup, progress: BootstrapProgress)
             "This node's previous name is still on the voter list: run `polity voters remove "
             f"{shell_word(former)}`"
         )
-    elif text := _fault_tolerance_advice(found):
+    elif text := _fault_tolerance_advice(voter_list):
         yield text
 
 
-def _fault_tolerance_advice(found: VoterList) -> str:
+def _fault_tolerance_advice(voter_list: VoterList) -> str:
     """Say how to let more voters fail: by repairing voters, or else by another electorate."""
-    if found.quorum_margin < found.may_fail:
-        return advice_on_voters(found)
-    return advice(found.electorate)
+    if voter_list.quorum_margin < voter_list.may_fail:
+        return advice_on_voters(voter_list)
+    return advice(voter_list.electorate)

@@ -48,12 +48,12 @@ class RunningCommand:
         """Return all processes of the command that still run."""
         while True:
             children = set(processes.children(os.getpid()))
-            found = set(processes.members(self.pid))
+            pids = set(processes.members(self.pid))
             for child in children:
-                found.update(processes.family(child))
+                pids.update(processes.family(child))
             if self.has_ended():
-                found.discard(self.pid)  # /proc may hide from this user that it is a zombie
-            running = [pid for pid in found if processes.is_running(pid)]
+                pids.discard(self.pid)  # /proc may hide from this user that it is a zombie
+            running = [pid for pid in pids if processes.is_running(pid)]
             # If there are new children, a process may have started one and ended during the search.
             if running or children.issuperset(processes.children(os.getpid())):
                 return running

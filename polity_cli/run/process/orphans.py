@@ -38,10 +38,10 @@ class Orphans:
         until_s = boottime_s() + KILL_TAKES_S
         orphans: list[int] = []
         while boottime_s() < until_s:
-            found = list(set(processes.children(os.getpid())) - self._unrelated)
-            if not found:
+            pids = list(set(processes.children(os.getpid())) - self._unrelated)
+            if not pids:
                 return [] if orphans else None
-            orphans = found
+            orphans = pids
             for child in orphans:
                 processes.signal_all(processes.family(child), signal.SIGKILL)
                 reap(child)

@@ -13,12 +13,12 @@ def continue_if_stopped(command_pid: int, polity_group: int) -> None:
     polity has it. Until then polity keeps the terminal, as other programs of a pipeline may need it.
     """
     try:
-        found = os.waitid(os.P_PID, command_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT)
+        child_status = os.waitid(os.P_PID, command_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
         return  # it has just ended
-    if found is None:
+    if child_status is None:
         return
-    number = found.si_status
+    number = child_status.si_status
     wants_terminal = number in (signal.SIGTTIN, signal.SIGTTOU)
     if number == signal.SIGSTOP:  # su(1) stops itself like this when its child was stopped
         others = set(processes.members(command_pid)) - {command_pid}

@@ -20,10 +20,10 @@ def attempt_slot(slot: str, attempt: int) -> str:
 
 def split_attempt(recorded: str) -> tuple[str, int]:
     """Return the slot and the number of the attempt, for a slot as the voters record it."""
-    found = _LATER_ATTEMPT.fullmatch(recorded)
-    if found is None:
+    match = _LATER_ATTEMPT.fullmatch(recorded)
+    if match is None:
         return recorded, 1
-    return found[1], int(found[2])
+    return match[1], int(match[2])
 
 
 def check_id_for_attempts(slot_id: str, option: str) -> None:

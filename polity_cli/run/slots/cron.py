@@ -72,14 +72,14 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     # Near a repeated hour, the clock has shown later times already, or will show earlier times again.
     shown = [(now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)]
     start = max(shown) + _MINUTE if is_past else min(shown)
-    found = []
+    result = []
     with suppress(CronSimError):  # each field is valid by itself
         for local in CronSim(fields, start, reverse=is_past):
             times = firing_times(local.replace(tzinfo=zone), is_fixed=has_fixed_time(fields))
             on_wanted_side = [time for time in times if (time <= now) == is_past]
-            found += on_wanted_side
+            result += on_wanted_side
             if times and on_wanted_side == times:
-                nearest = max(found) if is_past else min(found)
+                nearest = max(result) if is_past else min(result)
                 return nearest.strftime(_SLOT)
             if abs(local.year - now.year) > _SEARCHED_YEARS:
                 break
@@ -117,20 +117,20 @@ def times_of(line: str) -> str:
 
 def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     """Return warnings if Debian's cron would not run the valid schedule `line` at the expected times."""
-    found = []
+    result = []
     days = line.split()[-1]
     if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
         fixed = _UNTIL_SUNDAY.sub(r"\1-7", days)
-        found.append(
+        result.append(
             f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"
         )
     if os.environ.get("CRON_TZ") and _is_due_by_system_alone(line, now or datetime.now(UTC)):
-        found.append(
+        result.append(
             f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
             "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
             "system's zone"
         )
-    return found
+    return result
 
 
 def _is_due_by_system_alone(line: str, now: datetime) -> bool:

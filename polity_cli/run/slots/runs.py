@@ -469,14 +469,14 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
     """
     by_slot = {run.slot: run for run in runs}
     oldest = runs[-1].slot if runs else NO_SLOT
-    found = [run for run in runs if line is None or not run.is_of_another(line)]
+    slot_runs = [run for run in runs if line is None or not run.is_of_another(line)]
     for slot in due:
         run = by_slot.get(slot)
         if run is None and is_after(slot, oldest):
-            found.append(SlotRun(slot, SlotOutcome.MISSED))
-        elif run is not None and run not in found:
-            found.append(SlotRun(slot, SlotOutcome.MISSED, reason=f"{run.user} used the slot"))
-    return sorted(found, key=lambda run: order_of(run.recorded), reverse=True)
+            slot_runs.append(SlotRun(slot, SlotOutcome.MISSED))
+        elif run is not None and run not in slot_runs:
+            slot_runs.append(SlotRun(slot, SlotOutcome.MISSED, reason=f"{run.user} used the slot"))
+    return sorted(slot_runs, key=lambda run: order_of(run.recorded), reverse=True)
 
 
 def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
@@ -492,9 +492,9 @@ def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
 
 def with_pauses(runs: Sequence[SlotRun], log: Sequence[HistoryEntry]) -> list[SlotRun]:
     """Return these runs, in which a slot that was missed during a pause counts as paused."""
-    found = []
+    slot_runs = []
     for run in runs:
         is_unexplained = run.fate is SlotOutcome.MISSED and not run.reason
         pause = pause_of(run.slot, log) if is_unexplained else None
-        found.append(run if pause is None else run._replace(fate=SlotOutcome.PAUSED, reason=pause.reason))
-    return found
+        slot_runs.append(run if pause is None else run._replace(fate=SlotOutcome.PAUSED, reason=pause.reason))
+    return slot_runs

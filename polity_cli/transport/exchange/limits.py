@@ -133,11 +133,11 @@ class PortLimit:
 
 def _heaviest(clients: Collection[PortClient], weight: Callable[[list[PortClient]], int]) -> list[PortClient]:
     """Return the clients of the heaviest host, or of the heaviest user's heaviest process; all that tie."""
-    found = list(clients)
-    for level in range(1, len(found[0].origin) + 1):
+    heaviest = list(clients)
+    for level in range(1, len(heaviest[0].origin) + 1):
         groups = defaultdict(list)
-        for client in found:
+        for client in heaviest:
             groups[client.origin[:level]].append(client)
         most = max(map(weight, groups.values()))
-        found = [client for group in groups.values() if weight(group) == most for client in group]
-    return found
+        heaviest = [client for group in groups.values() if weight(group) == most for client in group]
+    return heaviest

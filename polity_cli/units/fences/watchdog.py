@@ -167,7 +167,7 @@ def unusable(why: str) -> Unfit:
 def check_trusted() -> None:
     """Raise Unfit if a new tie would get a device that is known not to reset."""
     candidates = watchdog_devices.candidates(configured_device())
-    usable = [found for found in candidates if not found.obstacle]
+    usable = [device for device in candidates if not device.obstacle]
     if usable and usable[0].doubt:
         raise Unfit(_doubt_of(usable[0]), hint=_OTHER_DEVICE)
 
@@ -175,9 +175,13 @@ def check_trusted() -> None:
 def problems() -> Iterator[ServiceProblem]:
     """Yield a flaw if the owner's device is known not to reset. The tie keeps running on it."""
     answer = _ask()
-    usable = [found for found in watchdog_devices.listed() if not found.obstacle]
+    usable = [candidate for candidate in watchdog_devices.listed() if not candidate.obstacle]
     # An owner of an earlier version takes the first device.
-    used = usable[:1] if answer.device is None else [found for found in usable if found.path == answer.device]
+    used = (
+        usable[:1]
+        if answer.device is None
+        else [candidate for candidate in usable if candidate.path == answer.device]
+    )
     has_better = any(not other.doubt and not other.is_active for other in usable)
     for device in used:
         if device.doubt and not answer.error and not _is_chosen(device):

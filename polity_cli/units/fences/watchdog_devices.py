@@ -40,35 +40,35 @@ class Candidate(NamedTuple):
 
 def listed() -> list[Candidate]:
     """Return all devices, in the kernel's order."""
-    found = [_described(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
+    devices = [_described(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
     # This driver has no entry in that class, and only the old common name.
     parameters = f"{SYS}/module/ipmi_watchdog/parameters"
     if os.path.isdir(parameters):
-        found.append(Candidate("/dev/watchdog", _IPMI, _ipmi_obstacle(parameters, found)))
-    return found
+        devices.append(Candidate("/dev/watchdog", _IPMI, _ipmi_obstacle(parameters, devices)))
+    return devices
 
 
 def candidates(choice: str) -> list[Candidate]:
     """Return the devices to try, the best first. A person's `choice` of path or identity ends a doubt."""
     if choice:
-        return [found._replace(doubt="") for found in listed() if choice in (found.path, found.identity)]
-    return sorted(listed(), key=lambda found: bool(found.doubt))
+        return [device._replace(doubt="") for device in listed() if choice in (device.path, device.identity)]
+    return sorted(listed(), key=lambda device: bool(device.doubt))
 
 
 def _described(folder: str) -> Candidate:
-    found = Candidate(
+    device = Candidate(
         path=f"/dev/{os.path.basename(folder)}",
         identity=read(f"{folder}/identity"),
         is_active=read(f"{folder}/state") == "active",
     )
     if read(f"{folder}/nowayout") != "0":
-        return found._replace(obstacle="it may be impossible to disarm (nowayout)")
-    is_soft = found.identity == "Software Watchdog"
+        return device._replace(obstacle="it may be impossible to disarm (nowayout)")
+    is_soft = device.identity == "Software Watchdog"
     if is_soft and softdog.has_noboot(folder):
-        return found._replace(obstacle="it is configured not to reset the machine (soft_noboot)")
-    if found.identity == "iTCO_wdt" and is_virtual():
-        return found._replace(doubt="it often fails to reset a virtual machine")
-    return found
+        return device._replace(obstacle="it is configured not to reset the machine (soft_noboot)")
+    if device.identity == "iTCO_wdt" and is_virtual():
+        return device._replace(doubt="it often fails to reset a virtual machine")
+    return device
 
 
 def _ipmi_obstacle(parameters: str, others: list[Candidate]) -> str:

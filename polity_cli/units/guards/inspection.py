@@ -56,10 +56,10 @@ def check_systemd(*, as_root: bool) -> None:
 def find(names: Sequence[str]) -> dict[str, State]:
     """Look up the units that these names or aliases mean, even missing ones. Raises BadInput, Unfit."""
     states = look([unit_named(name) for name in names])
-    found = {unit_named(state["Id"]): state for state in states.values()}
-    if len(found) < len(names):
+    states_by_name = {unit_named(state["Id"]): state for state in states.values()}
+    if len(states_by_name) < len(names):
         raise BadInput("a unit is listed twice", hint="list each unit once, in start order")
-    return found
+    return states_by_name
 
 
 def look(units: Sequence[str]) -> dict[str, State]:

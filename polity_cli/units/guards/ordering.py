@@ -93,18 +93,18 @@ class Ordering:
 
     def _started_before(self, units: Collection[str], members: Collection[str]) -> set[str]:
         """Return what systemd starts before these units, apart from the order that a new line replaces."""
-        found: set[str] = set()
+        result: set[str] = set()
         pending = list(units)
         while pending:
             later = pending.pop()
-            for earlier in self._after[later] - found:
+            for earlier in self._after[later] - result:
                 is_replaced = (
                     later in members and earlier in members and _is_ordered_by_polity(earlier, later)
                 )
                 if not is_replaced:
-                    found.add(earlier)
+                    result.add(earlier)
                     pending.append(earlier)
-        return found
+        return result
 
 
 def _is_ordered_by_polity(earlier: str, later: str) -> bool:

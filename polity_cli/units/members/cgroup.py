@@ -20,13 +20,13 @@ def mount() -> str | None:
 def processes_in(groups: Iterable[str]) -> set[int]:
     """Return the processes in and below these groups, which are named as by systemd's ControlGroup."""
     root = mount()
-    found: set[int] = set()
+    pids: set[int] = set()
     for group in groups:
         for folder, _, _ in os.walk(f"{root}{group}"):
             # systemd removes a group when it is empty. A threaded group lists its processes in its parent.
             with suppress(OSError), open(f"{folder}/cgroup.procs") as file:
-                found.update(map(int, file))
-    return found
+                pids.update(map(int, file))
+    return pids
 
 
 def kill(groups: Iterable[str]) -> set[int]:

@@ -72,8 +72,8 @@ class ComposeCommand(NamedTuple):
         if self.services or self.profiles:  # it may end more than polity has checked
             return False
         shell = rf"^\S*sh -\w+ (cd {re.escape(self.working_folder)}/? ?(&&|;) )?(exec )?"
-        found = _END.fullmatch(re.sub(shell, "", line))
-        return found is not None and tuple(f"{found['program']}{found['options']}".split()) == self.args
+        match = _END.fullmatch(re.sub(shell, "", line))
+        return match is not None and tuple(f"{match['program']}{match['options']}".split()) == self.args
 
     @property
     def program(self) -> tuple[str, ...]:
@@ -111,17 +111,17 @@ def _starting_lines(setting: str) -> list[str]:
 
 
 def _parse(line: str, state: State) -> ComposeCommand | None:
-    found = _START.search(line)
-    if found is None:
+    match = _START.search(line)
+    if match is None:
         return None
-    before = line[: found.start()]
-    if STARTS_CONTAINER.search(f"{before};{line[found.end() :]}"):
+    before = line[: match.start()]
+    if STARTS_CONTAINER.search(f"{before};{line[match.end() :]}"):
         return None
     if uses_other_engine(state, before):
         return None
     working_folder = _working_folder(state, before)
     variables = _environment(state) | _assignments(before)
-    options = _OPTION.findall(found["options"])
+    options = _OPTION.findall(match["options"])
 
     def values(*names: str) -> list[str]:
         return [value for name, value in options if name in names]
@@ -130,10 +130,10 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     files = values("-f", "--file") or variables.get("COMPOSE_FILE", "").split(":")
     folders = values("--project-directory") or [os.path.dirname(files[0])]
     project_folder = os.path.normpath(os.path.join(working_folder, folders[-1]))
-    engine = _client_of(found["program"])
+    engine = _client_of(match["program"])
     if engine is None or _EXPANDED.search(projects[-1] or " ".join([project_folder, *files])):
         return None
-    rest = found["rest"]
+    rest = match["rest"]
     user = state["User"] or "root"
     if _EXPANDED.search(" ".join([rest, *values("--profile")])) or _has_other_engine(user, variables):
         return None
@@ -142,7 +142,7 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     env_files = values("--env-file") or [f"{env_folder}/.env"]
     return ComposeCommand(
         engine=engine,
-        args=tuple(f"{found['program']}{found['options']}".split()),
+        args=tuple(f"{match['program']}{match['options']}".split()),
         working_folder=working_folder,
         project=project_name(projects[-1]),
         project_folder=project_folder,
@@ -154,7 +154,7 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
         variables=tuple(
             pair for pair in variables.items() if user == "root" or pair[0].startswith("COMPOSE_")
         ),
-        detaches=found["verb"] == "start" or bool(_DETACHES.search(rest)),
+        detaches=match["verb"] == "start" or bool(_DETACHES.search(rest)),
     )
 
 
@@ -181,9 +181,9 @@ def _assignments(shell_text: str) -> dict[str, str]:
     A value that needs expanding, as in `PATH=$PATH:/opt`, would be wrong if passed on. It is kept only for
     Compose's own settings, where the caller has to notice it.
     """
-    found = re.findall(r"(?<![\w-])(\w+)=([^\s;]+)", shell_text)
+    matches = re.findall(r"(?<![\w-])(\w+)=([^\s;]+)", shell_text)
     return {
-        name: value for name, value in found if name.startswith("COMPOSE_") or not _EXPANDED.search(value)
+        name: value for name, value in matches if name.startswith("COMPOSE_") or not _EXPANDED.search(value)
     }
 
 

@@ -110,10 +110,10 @@ def _entries(key: str, settings: str) -> list[str]:
 
 
 def _value(key: str, text: str, indent: str = "") -> str:
-    found = re.search(rf"^{indent}{key}: (.+)", text, re.MULTILINE)
-    return found[1].strip("'\"") if found else ""
+    match = re.search(rf"^{indent}{key}: (.+)", text, re.MULTILINE)
+    return match[1].strip("'\"") if match else ""
 
 
 def _block(key: str, text: str, indent: str = "") -> str:
-    found = re.search(rf"^{indent}{key}:\n((?:{indent}[ -].*\n|\n)*)", text, re.MULTILINE)
-    return found[1] if found else ""
+    match = re.search(rf"^{indent}{key}:\n((?:{indent}[ -].*\n|\n)*)", text, re.MULTILINE)
+    return match[1] if match else ""

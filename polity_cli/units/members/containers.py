@@ -51,14 +51,14 @@ class Container(NamedTuple):
         """Return the unit's container, if it starts just one, by a plain name, and with root's engine."""
         commands = systemd.commands_in(state["ExecStart"])
         lines = [command.line for command in commands if _ENGINE.search(command.line)]
-        found = _START.search(lines[0]) if len(lines) == 1 else None
-        if found is None or _START.search(lines[0], found.end()):
+        match = _START.search(lines[0]) if len(lines) == 1 else None
+        if match is None or _START.search(lines[0], match.end()):
             return None
-        is_rootless = found["engine"].endswith("podman") and state["User"] not in ("", "root")
-        is_elsewhere = uses_other_engine(state, lines[0][: found.start()])
+        is_rootless = match["engine"].endswith("podman") and state["User"] not in ("", "root")
+        is_elsewhere = uses_other_engine(state, lines[0][: match.start()])
         if is_rootless or is_elsewhere:
             return None
-        return Container(found["engine"], found["new"] or found["existing"])
+        return Container(match["engine"], match["new"] or match["existing"])
 
     def is_all_that_ends(self, line: str) -> bool:
         """Return whether a command does nothing but end this container."""
@@ -156,9 +156,9 @@ class ContainerWatch:
 def _detaches(state: State) -> bool:
     """Return whether the unit's command plainly leaves its container running."""
     for command in systemd.commands_in(state["ExecStart"]):
-        if found := _START.search(command.line):
-            words = command.line[found.start() :]
-            is_run = found["new"] is not None
+        if match := _START.search(command.line):
+            words = command.line[match.start() :]
+            is_run = match["new"] is not None
             return bool(_DETACHES.search(words)) if is_run else not _ATTACHES.search(words)
     return False
 

@@ -76,8 +76,8 @@ def _uuid_of(source: str) -> str:
     blkid = shutil.which("blkid", path=SYSTEM_PATH)
     if blkid and source.startswith("/"):
         with suppress(Unfit):
-            found = systemd.run(blkid, "-p", "-s", "UUID", "-o", "value", source, timeout_s=_PROBE_S)
-            return found.strip().lower()
+            output = systemd.run(blkid, "-p", "-s", "UUID", "-o", "value", source, timeout_s=_PROBE_S)
+            return output.strip().lower()
     return ""
 
 

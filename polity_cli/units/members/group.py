@@ -310,12 +310,12 @@ class Group:
         for name, state in states.items():
             if over.is_set():
                 return ""
-            if found := self._members.presence(name, state, is_thorough=False):
-                return found
+            if presence := self._members.presence(name, state, is_thorough=False):
+                return presence
         return self.addresses.presence()
 
-    def _note_stray(self, found: str) -> None:
-        text = f"{found}, although this node does not hold {self._members.definition.role}"
+    def _note_stray(self, presence: str) -> None:
+        text = f"{presence}, although this node does not hold {self._members.definition.role}"
         logger.error("%s. Stopping it", text)
         with suppress(OSError):
             files.replace(self._service.stray_file, text.encode(errors="replace"), 0o644)

@@ -142,10 +142,10 @@ class Members:
 
     def processes_of(self, name: str) -> set[int]:
         """Return the processes in a unit's control group and in its login sessions. Raises OSError."""
-        found = cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
+        pids = cgroup.processes_in([self._cgroups[name]] if name in self._cgroups else [])
         if state := self.states.get(name):
-            found |= login_sessions.processes_of(state)
-        return found
+            pids |= login_sessions.processes_of(state)
+        return pids
 
     def kill(self, names: Collection[str] = ()) -> set[str]:
         """Kill the processes of services, but no stop command. Returns the services that had any.

@@ -77,23 +77,23 @@ def namespaces() -> list[Namespace]:
     for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdecimal()):
         with suppress(OSError):
             pids_by_namespace.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
-    found = []
+    result = []
     for pids in pids_by_namespace.values():
         for index, pid in enumerate(pids):
             with suppress(OSError):  # the process has just ended
-                found.append(Namespace(pids[index:], _entries(pid)))
+                result.append(Namespace(pids[index:], _entries(pid)))
                 break
-    return found
+    return result
 
 
 def images() -> dict[str, str]:
     """Return the file behind each loop device."""
-    found = {}
+    result = {}
     for path in glob.glob("/sys/block/loop*/loop/backing_file"):
         name = path.split("/")[3]
         with suppress(OSError), open(path, errors="surrogateescape") as file:
-            found[f"/dev/{name}"] = file.read().removesuffix("\n").removesuffix(" (deleted)")
-    return found
+            result[f"/dev/{name}"] = file.read().removesuffix("\n").removesuffix(" (deleted)")
+    return result
 
 
 def paths_in_use(pid: int) -> list[str]:

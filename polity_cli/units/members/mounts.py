@@ -179,9 +179,9 @@ def _numbers_of(paths: list[str]) -> set[str]:
         if not path.startswith("/dev/"):
             continue
         with suppress(OSError):
-            found = os.stat(path)
-            if stat.S_ISBLK(found.st_mode):
-                numbers.add(f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}")
+            file_stat = os.stat(path)
+            if stat.S_ISBLK(file_stat.st_mode):
+                numbers.add(f"{os.major(file_stat.st_rdev)}:{os.minor(file_stat.st_rdev)}")
     return numbers
 
 

@@ -116,13 +116,13 @@ class SnapshotReader:
     def _failed_needs(
         self, states: Mapping[str, State], jobs: Mapping[str, str], since_s: float
     ) -> dict[str, str]:
-        found = {}
+        result = {}
         for unit in self._definition.services:
             state = states[unit]
             has_gone_down = is_down(state) and not state["Job"] and time_of(state, "InactiveEnter") > since_s
             if (has_gone_down or jobs.get(unit) == "stop") and (needed := self._failed_need(unit, state)):
-                found[unit] = needed
-        return found
+                result[unit] = needed
+        return result
 
     def _failed_need(self, unit: str, state: State) -> str:
         """Return a needed unit that has ended first, or has not come back from a restart.

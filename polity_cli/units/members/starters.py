@@ -19,17 +19,17 @@ _BOOT_TARGETS = ("multi-user.target", "graphical.target", "default.target")
 
 def direct_starters(definition: Definition, states: Mapping[str, State]) -> tuple[str, ...]:
     """Return the units that pull in or trigger a service, given the states of all units that move with it."""
-    found = {name for unit in definition.servers for name in _starters_of(states[unit])}
+    starters = {name for unit in definition.servers for name in _starters_of(states[unit])}
     stopped = {name for name, state in states.items() if is_down(state)}
-    return tuple(sorted(found - stopped - set(definition.units)))
+    return tuple(sorted(starters - stopped - set(definition.units)))
 
 
 def warnings(definition: Definition) -> Iterator[str]:
     """Yield a warning for each service that unrelated units can start. Raises Unfit."""
     for unit in definition.servers:
-        if found := _outside_starters(unit, definition):
+        if starters := _outside_starters(unit, definition):
             yield (
-                f"{', '.join(found)} can start {unit} while it is stopped for a restore or a cold backup. "
+                f"{', '.join(starters)} can start {unit} while it is stopped for a restore or a cold backup. "
                 f"For such work, block all starts with `polity pin --no-start {shell_word(definition.role)}`"
             )
 
@@ -40,7 +40,7 @@ def _starters_of(state: State) -> set[str]:
 
 def _outside_starters(unit: str, definition: Definition) -> list[str]:
     """Search through targets and grouping units, such as postgresql.service, which never start unprompted."""
-    found = []
+    starters = []
     seen = set(definition.units)
     pending = [unit]
     while pending:
@@ -48,10 +48,10 @@ def _outside_starters(unit: str, definition: Definition) -> list[str]:
         (state,) = systemd.show([name], (*PROPERTIES, *parts.PROPERTIES))
         is_group = name.endswith(".target") or (parts.is_umbrella(state) and state["ConsistsOf"])
         if name != unit and not is_group:
-            found.append(name)
+            starters.append(name)
             continue
         if name == unit:  # these move with the service
             seen.update(related(state, "BoundBy"), parts.parts_of(state))
         pending += [other for other in _starters_of(state) - seen if not other.endswith(".socket")]
         seen.update(pending)
-    return sorted(found)
+    return sorted(starters)

@@ -113,7 +113,7 @@ def _helper_text(state: State, pending: PendingStopCommands) -> str:
         lines += commands
     stem = unit.removesuffix(".service")
     names = {"%n": unit, "%N": stem, "%p": stem.partition("@")[0]}
-    body = re.sub("%.", lambda found: names.get(found[0], found[0]), "\n".join(lines))
+    body = re.sub("%.", lambda match: names.get(match[0], match[0]), "\n".join(lines))
     return f"""[Unit]
 Description=polity: repeats the stop of {unit}
 DefaultDependencies=no

@@ -69,21 +69,21 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
 
 
 def _meant_by(name: str, targets: list[Target]) -> Target | None:
-    found = []
+    result = []
     for target in targets:
         definition = target.definition
         if name in definition.members:
             return target
         if name == definition.role or definition.has_any_of(name, f"{name}.service"):
-            found.append(target)
-    if len(found) > 1:
-        definitions = [target.definition for target in found]
+            result.append(target)
+    if len(result) > 1:
+        definitions = [target.definition for target in result]
         choices = [f"{shell_word(each.members[-1])} for the role {each.role}" for each in definitions]
         raise BadInput(
             f"{name} is ambiguous: it is the name of one role, and a resource of another",
             hint=f"use the full name of a unit or address: {', or '.join(choices)}",
         )
-    return found[0] if found else None
+    return result[0] if result else None
 
 
 def check_can_let_go(target: Target) -> None:

@@ -45,17 +45,17 @@ def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
     A device may be missing if an earlier layer can bring it. Raises Unfit.
     """
     layers = _layers_of(definition)
-    found: list[str] = []
+    result: list[str] = []
     for layer in layers:
-        found += _devices_of(layer)
-        if not found:
+        result += _devices_of(layer)
+        if not result:
             raise _missing(f"the {layer.kind.title} {layer.name}")
     for source in sources:
         if name := kernel_name(source):
-            found.append(name)
+            result.append(name)
         elif not (layers and _OF_A_LAYER.fullmatch(source)):
-            found += _below_inactive(source)
-    return sorted({disk for name in found for disk in _lowest(name)})
+            result += _below_inactive(source)
+    return sorted({disk for name in result for disk in _lowest(name)})
 
 
 def _layers_of(definition: Definition) -> list[Layer]:
@@ -67,14 +67,14 @@ def _layers_of(definition: Definition) -> list[Layer]:
 
 def _below_inactive(source: str) -> list[str]:
     """Return the devices of a volume that some other unit opens, by the volume's name."""
-    found = []
+    result = []
     if source.startswith("/dev/mapper/"):
-        found = _devices_of(Layer(LUKS, os.path.basename(source)))
-    if not found and (volume := _VOLUME.fullmatch(disks.common_name(source))):
-        found = _devices_of(Layer(LVM, volume[1]))
-    if not found:
+        result = _devices_of(Layer(LUKS, os.path.basename(source)))
+    if not result and (volume := _VOLUME.fullmatch(disks.common_name(source))):
+        result = _devices_of(Layer(LVM, volume[1]))
+    if not result:
         raise _missing(source)
-    return found
+    return result
 
 
 def _devices_of(layer: Layer) -> list[str]:

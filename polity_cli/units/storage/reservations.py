@@ -66,27 +66,27 @@ def _digest(name: str) -> int:
 def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
     """Read the reservation. Raises ReservationTaken if the work lock of this role says nothing about its
     holder."""
-    found = disk.reservation()
-    if found is not None and not key.shares_role(found):
+    reservation = disk.reservation()
+    if reservation is not None and not key.shares_role(reservation):
         raise ReservationTaken(
-            f"{disk.path} is reserved by another role or program, with the key {found.key:#x}",
+            f"{disk.path} is reserved by another role or program, with the key {reservation.key:#x}",
             hint="give each role a whole disk; if no machine uses the disk any more, "
             f'see "Freeing a disk" in {manual_page("guides/disk-fence.md")}',
         )
-    return found
+    return reservation
 
 
 def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
     """Read the reservation. Raises ReservationTaken if another node may have written under this node's
     mount."""
-    found = reservation_of_role(disk, key)
-    if found is not None and not key.shares_node(found):
+    reservation = reservation_of_role(disk, key)
+    if reservation is not None and not key.shares_node(reservation):
         raise ReservationTaken(
             f"another node has reserved {disk.path}",
             hint="polity stops the service and unmounts the disk on this node; "
             "check the result with `polity status`",
         )
-    return found
+    return reservation
 
 
 def take(disk: ScsiDisk, key: Key, access: Access) -> None:
@@ -103,14 +103,14 @@ def take(disk: ScsiDisk, key: Key, access: Access) -> None:
 
 def is_held(disk: ScsiDisk, key: Key) -> bool:
     """Return whether this node, and no other, can write. Raises ReservationTaken, Unfit."""
-    found = reservation_of_node(disk, key)
-    return found is not None and disk.keys() == {found.key} and not disk.blocked_paths()
+    reservation = reservation_of_node(disk, key)
+    return reservation is not None and disk.keys() == {reservation.key} and not disk.blocked_paths()
 
 
 def take_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Take a disk under a mount that has had the work lock all along. Raises PolityError."""
-    if found := reservation_of_node(disk, key):
-        key = Key.decode(found.key)  # a pin gives the lock new terms
+    if reservation := reservation_of_node(disk, key):
+        key = Key.decode(reservation.key)  # a pin gives the lock new terms
     try:
         if not disk.is_registered(key.number):
             register_in_use(disk, key, access)
@@ -173,10 +173,10 @@ def confirmed_competitors(disk: ScsiDisk, key: Key, access: Access) -> set[int]:
 
 def in_removal_order(disk: ScsiDisk, others: set[int]) -> list[int]:
     """Put the reservation's key first. Until a path has the reservation, LIO may block it after a removal."""
-    found = disk.reservation() if len(others) > 1 else None
-    if found is None or found.key not in others:
+    reservation = disk.reservation() if len(others) > 1 else None
+    if reservation is None or reservation.key not in others:
         return sorted(others)
-    return [found.key, *sorted(others - {found.key})]
+    return [reservation.key, *sorted(others - {reservation.key})]
 
 
 def is_exclusive(disk: ScsiDisk, key: Key) -> bool:
@@ -187,6 +187,6 @@ def is_exclusive(disk: ScsiDisk, key: Key) -> bool:
 def withdraw(disk: ScsiDisk, key: Key) -> None:
     """Remove this node's key, unless the reservation would go with it, and open the disk to all."""
     with suppress(Unfit):  # the holder's next check removes the key
-        found = disk.reservation()
-        if found is None or found.key != key.number:
+        reservation = disk.reservation()
+        if reservation is None or reservation.key != key.number:
             disk.unregister(key.number)

@@ -99,8 +99,8 @@ class ScsiDisk:
 
     def reservation(self) -> Reservation | None:
         output = self._send("--in", "--read-reservation")
-        if found := re.search(r"Key=(0x[0-9a-f]+)", output):
-            return Reservation(int(found[1], 16), _TYPE_NAME in output)
+        if match := re.search(r"Key=(0x[0-9a-f]+)", output):
+            return Reservation(int(match[1], 16), _TYPE_NAME in output)
         if "NO reservation held" not in output:
             raise self._garbled(output)
         return None

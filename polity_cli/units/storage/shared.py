@@ -46,13 +46,13 @@ class SharedDisks(Storage):
             raise BadInput(problem.text, hint=problem.hint)
         key = Key.of(self._definition.role, node)
         for disk in disks:
-            found = reservations.reservation_of_role(disk, key)
+            reservation = reservations.reservation_of_role(disk, key)
             disk.check_support()
-            if found is None:
+            if reservation is None:
                 disk.check_registering(self._role_key.number)
-            elif key.shares_node(found):
-                disk.check_saving(found.key)
-            elif disk.is_registered(found.key):
+            elif key.shares_node(reservation):
+                disk.check_saving(reservation.key)
+            elif disk.is_registered(reservation.key):
                 raise Unfit(
                     f"{disk.path} cannot distinguish this node from the node that has reserved it",
                     hint=_OWN_SESSION_HINT,
@@ -74,15 +74,15 @@ class SharedDisks(Storage):
     def prove_refusal(self, node: str) -> list[str]:
         seen = []
         for disk in self._search():
-            found = reservations.reservation_of_role(disk, self._role_key)
-            if found and Key.of(self._definition.role, node).shares_node(found):
+            reservation = reservations.reservation_of_role(disk, self._role_key)
+            if reservation and Key.of(self._definition.role, node).shares_node(reservation):
                 raise StillWorking(
                     f"the fence was not tested: {node} was the last to hold {self._definition.role}, and "
                     "still has the reservation",
                     hint="run this while another node holds the role. To move the role, run `polity "
                     f"transfer --to NODE {shell_word(self._definition.role)}`",
                 )
-            if found is None:
+            if reservation is None:
                 raise Unfit(
                     f"{disk.path} has no reservation, so any node can write to it",
                     hint="check that the holder has --fence disk, and the same disk",
@@ -107,8 +107,8 @@ class SharedDisks(Storage):
             disk.clear(key.number)
 
     def _is_reserved(self, disk: ScsiDisk) -> bool:
-        found = disk.reservation()
-        return found is not None and self._role_key.shares_role(found)
+        reservation = disk.reservation()
+        return reservation is not None and self._role_key.shares_role(reservation)
 
     def _other_uses(self, disks: list[ScsiDisk]) -> Iterator[ServiceProblem]:
         """Yield what else on this node would lose these disks whenever another node holds the role."""

@@ -51,10 +51,10 @@ class Package(NamedTuple):
 
     @property
     def descriptors(self) -> list[int]:
-        found = [self.caller, self.report]
+        fds = [self.caller, self.report]
         if holding := self.inheritance.holding:
-            found += [*holding.run_lock.fds, holding.run_lock.runner_socket]
-        return [fd for fd in found if fd is not None]
+            fds += [*holding.run_lock.fds, holding.run_lock.runner_socket]
+        return [fd for fd in fds if fd is not None]
 
 
 def try_out(command: Sequence[str]) -> float:

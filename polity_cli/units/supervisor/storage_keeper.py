@@ -82,11 +82,11 @@ class StorageKeeper:
 
         A holder's failure is added as a warning, since a pin keeps it running.
         """
-        found = self._period.result.condition
-        problem = _HANGS if self._hangs else found.unfit
+        condition = self._period.result.condition
+        problem = _HANGS if self._hangs else condition.unfit
         if problem is None or self._period.goal is not _StorageGoal.HOLD:
-            return found
-        return found._replace(problems=(*found.problems, problem._replace(effect=Effect.DOUBTFUL)))
+            return condition
+        return condition._replace(problems=(*condition.problems, problem._replace(effect=Effect.DOUBTFUL)))
 
     def eligibility_problem(self) -> EligibilityProblem | None:
         """Return why the node cannot be a standby or continue its term. This is thread-safe."""

@@ -52,22 +52,22 @@ def observe(minor: int) -> ReplicaState:
     """Return the state of a device."""
     blocks = re.split(r"(?m)^ *(?=\d+: cs:)", status())
     block = next((block for block in blocks if block.startswith(f"{minor}: ")), "")
-    found = _DEVICE.search(block)
-    if found is None:
+    match = _DEVICE.search(block)
+    if match is None:
         return ReplicaState()
     progress = re.search(r"sync'ed: *(\d+)", block)
     # While a copy is behind, the same counter only shows what the next resync will send.
     differing = re.search(r"oos:(\d+)", block) if "ds:UpToDate/UpToDate" in block else None
     return ReplicaState(
-        link=_link(found["link"]),
-        disk=_disk_state(found["disk"]),
-        peer_disk=_disk_state(found["peer_disk"]),
-        is_primary=found["role"] == "Primary",
-        is_peer_primary=found["peer"] == "Primary",
-        is_frozen=found["io"] == "s",
+        link=_link(match["link"]),
+        disk=_disk_state(match["disk"]),
+        peer_disk=_disk_state(match["peer_disk"]),
+        is_primary=match["role"] == "Primary",
+        is_peer_primary=match["peer"] == "Primary",
+        is_frozen=match["io"] == "s",
         synced_percent=int(progress[1]) if progress else 0,
         out_of_sync_kib=int(differing[1]) if differing else 0,
-        is_sending_bitmap=found["link"] == "WFBitMapS",
+        is_sending_bitmap=match["link"] == "WFBitMapS",
     )
 
 

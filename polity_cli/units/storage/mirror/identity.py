@@ -54,8 +54,8 @@ def needs_resize(minor: int) -> bool:
     data_bytes = _data_bytes(minor)
     if not (disk and data_bytes):
         return False
-    found = list(_superblocks(disk, minor, data_bytes))
-    return bool(found) and _Superblock(found[0].disk_id, is_at_end=True) not in found
+    superblocks = list(_superblocks(disk, minor, data_bytes))
+    return bool(superblocks) and _Superblock(superblocks[0].disk_id, is_at_end=True) not in superblocks
 
 
 def _data_bytes(minor: int) -> int | None:

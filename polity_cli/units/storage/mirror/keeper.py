@@ -253,12 +253,12 @@ class MirrorController:
                 self._peer_copy = PeerCopy.UNKNOWN
                 return current, self._peer_copy
             with client.session(limit_s=QUERY_TIMEOUT_S) as session:
-                found = peer.copy_on(session, self.view.only_copy_on, self.resource.name)
+                peer_copy = peer.copy_on(session, self.view.only_copy_on, self.resource.name)
         except PolityError:
             current = Current.UNCONFIRMED if self.view.current is Current.UNCONFIRMED else Current.UNKNOWN
-            found = PeerCopy.UNKNOWN
-        if found is not PeerCopy.UNKNOWN or self._peer_copy is not PeerCopy.UNCONFIRMED:
-            self._peer_copy = found
+            peer_copy = PeerCopy.UNKNOWN
+        if peer_copy is not PeerCopy.UNKNOWN or self._peer_copy is not PeerCopy.UNCONFIRMED:
+            self._peer_copy = peer_copy
         return current, self._peer_copy
 
     def _adjust_connection(self, current: Current, peer_copy: PeerCopy) -> None:
