@@ -151,6 +151,8 @@ def _after_in(path: str) -> set[str]:
 
 def _drop_in_command(unit: str, subject: str) -> str:
     folder = f"{systemd.FOLDER}/{unit}.d"
-    path = shlex.quote(f"{folder}/after-{subject}.conf")
-    write = rf"printf '[Unit]\nAfter=%s\n' NAME.service >{path}"
-    return f"`mkdir -p {shlex.quote(folder)} && {write} && systemctl daemon-reload`"
+    path = f"{folder}/after-{subject}.conf"
+    return (
+        f"`mkdir -p {shlex.quote(folder)} && printf '[Unit]\\nAfter=%s\\n' NAME.service >{shlex.quote(path)} "
+        "&& systemctl daemon-reload`"
+    )
